@@ -79,7 +79,7 @@ PROCESS_FLOORS = (
     "syscalls",
     "shortcuts node_costs",
     "supervisor crash_loops",
-    "faults compose_runtime compactions",
+    "faults compose_runtime compactions copies",
     "nodes",
     "lifecycle",
     "inspection fills",

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 from demi.console.messages import (
     advisory_without_trace,
     command,
+    copies_message,
     debug_command,
     describe_rate,
     first_story_message,
@@ -25,6 +26,7 @@ from demi.console.writer import Line, Message, Writer
 from demi.core.formatting import plural
 from demi.engine.drivers import driver_for
 from demi.engine.events import (
+    CopiesFollowed,
     FindingMatch,
     FirstStory,
     HuntEvent,
@@ -264,6 +266,8 @@ class MinimizeReporter:
             self._write_story(event.trace)
         elif isinstance(event, FirstStory) and self._prints_story:
             self._write_first_story(event)
+        elif isinstance(event, CopiesFollowed) and self._prints_story:
+            self._session.writer.note(copies_message(event.trace))
 
     def _write_first_story(self, event: FirstStory) -> None:
         if message := first_story_message(event.trace, event.path):

@@ -150,6 +150,13 @@ class MinimizeProgress:
 
 
 @dataclass(frozen=True, slots=True)
+class CopiesFollowed:
+    """The copies of a value explain a confirmed run, which is about to be minimized."""
+
+    trace: Trace
+
+
+@dataclass(frozen=True, slots=True)
 class FirstStory:
     """A cluster's run is short, has passed the full check, and is saved. The minimizer goes on."""
 
@@ -218,6 +225,7 @@ type HuntEvent = (
     "Notice | HuntStarted | SearchStarted | HuntProgress | SearchStopped | OldFailuresRetried"
     " | MinimizeProgress | FindingNotSaved | FindingReported | KnownFindingSkipped"
     " | AdvisoryReported | ViolationSeen | ConfirmProgress | FirstStory | StoryConfirmed"
+    " | CopiesFollowed"
 )
 type Listener = Callable[[HuntEvent], None]
 

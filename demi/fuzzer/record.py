@@ -43,8 +43,14 @@ from demi.fuzzer.results import FoundRun
 from demi.fuzzer.run import KEY, ends_process
 from demi.fuzzer.survey import prepare_run
 from demi.interpose.python.process_setup import begin_worker
+from demi.scheduler.clusters.observed_run import (
+    RunObserver,
+    can_observe,
+    list_followed_values,
+    replay_observed,
+)
 from demi.scheduler.execute import Recording, Scripted, Subject, execute, usual_causes, with_config
-from demi.scheduler.outcome import ExitReason, Outcome
+from demi.scheduler.outcome import ExitReason, Observers, Outcome
 from demi.scheduler.record import Taken
 from demi.scheduler.replay import StepCallback, nondeterminism_error, nothing, replay, replay_cold
 from demi.scheduler.strategies.mixed import weights_in
@@ -126,11 +132,12 @@ def _confirm(
 
 def confirm_draft(
     subject: Subject, draft: Trace, after: StepCallback = nothing, *, is_minimized: bool = False
-) -> None:
+) -> Trace:
     """Replay a trace that a worker has recorded from a cold start; raise DivergenceError if it differs.
 
-    `after` is called with the number of each step, to show progress. If the trace `is_minimized` next, this
-    replay leaves the minimizer's checkpoints; the minimizer replays its own result without any.
+    Return it with what that replay has shown of a cluster. `after` is called with the number of each step, to
+    show progress. If any other trace `is_minimized` next, this replay leaves the minimizer's checkpoints; the
+    minimizer replays its own result without any.
     """
     # Beside the settings of the run, a trace has those that the world has derived.
     world = subject.world
@@ -141,7 +148,12 @@ def confirm_draft(
         **{name: recorded[name] for name in CHECK_SETTINGS if name in recorded},
     }
     with with_config(subject, config if recorded == {**config, **derived} else recorded) as own:
+        if list_followed_values(draft.violation) and can_observe(own):
+            expect_replays(own.world, draft)
+            if (observed := replay_observed(own, draft, after)) is not None:
+                return observed
         _confirm(own, draft, after, is_minimized)
+    return draft
 
 
 def records_in_workers(subject: Subject) -> bool:
@@ -204,26 +216,13 @@ def _has_schedule(subject: Subject, found: FoundRun, is_minimized: bool) -> bool
     return is_minimized or bool(schedule.digests)
 
 
-class _ReportingRecording(Recording):
-    """A recording that reports the number of each step."""
-
-    def __init__(self, subject: Subject, report: StepCallback, locate: bool) -> None:
-        super().__init__(subject, locate)
-        self._report = report
-        self._steps = count(1)
-
-    def after(self, step: Step) -> None:
-        super().after(step)
-        self._report(next(self._steps))
-
-
 def record_schedule(
     subject: Subject, plan: FuzzPlan, found: FoundRun, after: StepCallback, *, is_minimized: bool
 ) -> Trace | None:
     """Record a found run from its events. Return its trace if they lead to the same violation and digests.
 
-    If the trace `is_minimized` next, this leaves the minimizer's checkpoints, and the minimizer replays its
-    own result from a cold start. Otherwise this run starts cold, and reads the source locations.
+    The same run yields the servers' lines and the copies of the values at issue. Unless the trace
+    `is_minimized` next, it starts cold and reads the source locations; a minimizer does both for its result.
     """
     world = subject.world
     schedule = found.schedule
@@ -238,13 +237,16 @@ def record_schedule(
     world.shared_start = schedule.start
     starting = nullcontext() if is_minimized else starting_cold(subject.world)
     with with_config(subject, {**subject.config, **found.checks}) as own, starting:
-        recording = _ReportingRecording(own, after, locate=not is_minimized)
-        outcome = execute(own, Scripted(schedule.choices), found.seed, observer=recording)
+        recording = Recording(own, locate=not is_minimized)
+        observer = RunObserver(own.world, found.violation, after)
+        observers = Observers(observer, recording)
+        outcome = execute(own, Scripted(schedule.choices), found.seed, observer=observers)
         if outcome.violation != without_name(found.violation):
             return None
         if schedule.digests and schedule.digests != list_digests(own.world):
             return None
-        return _with_name(recording.trace(outcome, found.seed, plan.strategy), found)
+        trace = _with_name(recording.trace(outcome, found.seed, plan.strategy), found)
+        return observer.finish(trace)
 
 
 def _with_name(trace: Trace, found: FoundRun) -> Trace:

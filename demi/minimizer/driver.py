@@ -29,6 +29,7 @@ from demi.minimizer.model import Budget, BudgetSpent, OracleLevel, ShorterRun, S
 from demi.minimizer.pipelines.default import Certify, Pipeline, by_yield, find_pipeline
 from demi.minimizer.problem import Problem, Progress
 from demi.scheduler.candidate import CandidateRecorder
+from demi.scheduler.clusters.observed_run import can_observe, list_followed_values, replay_observed
 from demi.scheduler.clusters.roles import list_fixed
 from demi.scheduler.execute import Subject, execute, header_of, record
 from demi.scheduler.outcome import Observers
@@ -439,6 +440,10 @@ def _verify(
         footer = replace(minimal.footer, extra={**minimal.footer.extra, EXPLANATION: text})
         minimal = replace(minimal, footer=footer)
     minimal = redact_trace(minimal)
+    can_follow = list_followed_values(minimal.violation) and can_observe(problem.subject)
+    if 0 in attempts and can_follow and (observed := replay_observed(problem.subject, minimal)):
+        minimal = observed
+        attempts = attempts[1:]
     for attempt in attempts:
         with nullcontext() if attempt else starting_cold(problem.subject.world):
             result: Replayed = replay(problem.subject, minimal, exact=True)

@@ -28,6 +28,7 @@ from demi.render.cause_facts import list_cause
 from demi.render.cells import brief
 from demi.render.clusters.chart.model import Chart, chart_of, name_position
 from demi.render.clusters.chart.story import Rank, shorten_story, tell_story
+from demi.render.clusters.copy_facts import list_copy_facts
 from demi.render.facts import (
     Fact,
     Form,
@@ -58,6 +59,7 @@ from demi.render.sites import (
     statement_steps,
 )
 from demi.render.timeline import Story, story_of
+from demi.trace.clusters.copies import copies_of, find_short_answer
 from demi.trace.clusters.sequence import sequence_of
 from demi.trace.locations import (
     LOCATIONS,
@@ -68,7 +70,7 @@ from demi.trace.locations import (
     own_line,
 )
 from demi.trace.message_names import message_name
-from demi.trace.model import Entry, Trace, original_text
+from demi.trace.model import COPIES, Entry, Trace, as_stored, original_text
 
 INPUTS_MAX = 12
 REPEATS_LISTED = 3
@@ -148,8 +150,12 @@ class Explanation:
         if (sequence := sequence_of(trace)) is not None:
             self._code = {row.step: [*row.code] for row in sequence.rows if row.code}
             self._code_limits = sequence.code_limits
-            for lead in (*sequence.waits, *sequence.leads, *sequence.handlers):
+            for lead in (*sequence.waits, *sequence.leads):
                 self._code.setdefault(lead.step, []).append(lead.location)
+        for place in (place for copies in copies_of(trace) for place in copies.places):
+            stacks = place.stack, *((function.first,) for function in place.functions)
+            code = [Location(place.what, place.node, "", stack) for stack in stacks if stack]
+            self._code.setdefault(place.step, [])[:0] = code
 
     @cached_property
     def _statements(self) -> dict[int, Site]:
@@ -260,7 +266,10 @@ class Explanation:
             facts += self._list_needs()
             facts += list_fault_point(violation)
         else:  # The story tells the most of it.
-            facts += self._list_lead(self.chart)
+            facts += list_copy_facts(self.trace)
+            is_answered = find_short_answer(self.trace) is not None
+            lead = self._list_lead(self.chart)
+            facts += with_priority(lead, Priority.DETAIL) if is_answered else lead
             facts += self._list_needs()
             facts += list_fault_point(violation)
             facts += with_priority(self._list_evidence(violation), Priority.DETAIL)
@@ -297,7 +306,9 @@ class Explanation:
             }
             for fact in (*self.facts, *self.advice)
         ]
-        return {"grade": self.grade, "headline": self.headline, "story": story, "facts": facts}
+        data = {"grade": self.grade, "headline": self.headline, "story": story, "facts": facts}
+        copies = copies_of(self.trace) if self.chart else []
+        return {**data, COPIES: as_stored(copies)} if copies else {**data}
 
     def _list_lead(self, chart: Chart) -> Iterator[Fact]:
         deciding = self.deciding

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import math
 import os
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
+from itertools import takewhile
+from typing import NamedTuple
 from weakref import WeakKeyDictionary, WeakSet
 
 from demi.core.branching import share_start
@@ -16,7 +18,6 @@ from demi.core.locations import (
     UNUSUAL,
     WORKLOAD_CLIENT,
     CodePoint,
-    CodeWatch,
     LineQuery,
     SupportsCodeWatch,
 )
@@ -32,10 +33,11 @@ from demi.trace.model import Trace
 
 REACTION_SECONDS = 12.0
 """A run is watched for so long after its last fault or repair. Most of the rest only waits for a verdict."""
-MAX_REMEMBERED_RUNS = 4
+MAX_REMEMBERED_RUNS = 12
+"""An original's lines must outlast those of the runs that its minimizer compares."""
 
 _worlds_without_code = WeakSet[World]()
-_watched = WeakKeyDictionary[World, dict[tuple[int, int, str], RunCode | None]]()
+_watched = WeakKeyDictionary[World, dict[tuple[int, int, str], "LineLog | None"]]()
 """The latest runs of each world, by their seeds and the steps and texts of their violations."""
 
 
@@ -47,68 +49,106 @@ class _NoCode(Exception):
     """Ends a run whose programs do not reveal their lines."""
 
 
-class _LineCollector:
+class WatchedStep(NamedTuple):
+    """A step, with the lines that its node has run in it for the first time."""
+
+    node: int
+    seconds: float
+    lines: Sequence[CodePoint]
+    is_disturbance: bool
+    is_restart: bool
+    is_close: bool
+    """Whether demi's own client closes a connection, as it does for a list."""
+
+
+class LineLog:
     """An observer that watches all lines from the first step on."""
 
-    def __init__(self, world: World, watcher: SupportsCodeWatch, disturbances: int) -> None:
-        self._disturbances_left = disturbances
-        self._end = math.inf
-        self._has_restart = False
+    def __init__(self, world: World) -> None:
+        self.steps: list[WatchedStep] = []
         self._world = world
-        self._watcher = watcher
-        self._watch: CodeWatch | None = None
-        self._lines: set[CodePoint] = set()
-        self._before_faults: set[CodePoint] | None = None
-        self._at_closes: set[CodePoint] = set()
-        """Lines that first run when demi's own client closes a connection, as it does for a list."""
-        self._is_close = False
+        self._seen: set[tuple[int, CodePoint]] = set()
 
     def began(self, boot: Step) -> None:
-        self._watch = self._watcher.watch_code(LineQuery())
+        assert supports(self._world, SupportsCodeWatch)
+        self.watch = self._world.watch_code(LineQuery())
 
     def before(self, event: Event, enabled: Sequence[Event]) -> None:
-        assert self._watch is not None
-        is_disturbance = event[0] >= FIRST_EXTERNAL and self._world.label(event) != REST
-        if is_disturbance and self._before_faults is None:
-            if not self._watch.list_functions():
-                raise _NoCode
-            self._before_faults = set(self._lines)
-        if is_disturbance:
-            self._has_restart |= event[0] == Kind.RESTART
-            self._disturbances_left -= 1
-            if not self._disturbances_left:
-                self._end = now_of(self._world) + REACTION_SECONDS
-        if now_of(self._world) > self._end:
-            raise _SeenEnough
-        kind, _, sender, _ = event
-        is_from_client = kind == Kind.DELIVER and self._world.names[sender] == WORKLOAD_CLIENT
-        self._is_close = is_from_client and self._world.label(event) in (FIN, RESET)
-        self._watch.begin_step(event)
+        world = self._world
+        kind, node, sender, _ = event
+        is_disturbance = kind >= FIRST_EXTERNAL and world.label(event) != REST
+        is_from_client = kind == Kind.DELIVER and world.names[sender] == WORKLOAD_CLIENT
+        is_close = is_from_client and world.label(event) in (FIN, RESET)
+        is_restart = kind == Kind.RESTART
+        self._next = WatchedStep(node, now_of(world), (), is_disturbance, is_restart, is_close)
+        self.watch.begin_step(event)
 
     def after(self, step: Step) -> None:
-        assert self._watch is not None
-        lines = {one.stack[0] for one in self._watch.take_stacks() if one.kind == UNUSUAL}
-        if self._is_close:
-            self._at_closes |= lines - self._lines
-        self._lines |= lines
+        found = (
+            (one.node, one.stack[0]) for one in self.watch.take_stacks() if one.kind == UNUSUAL
+        )
+        new = [one for one in found if one not in self._seen]
+        self._seen.update(new)
+        self.steps.append(self._next._replace(lines=[line for _, line in new]))
 
-    def summarize(self) -> RunCode:
-        assert self._watch is not None
-        functions = self._watch.list_functions()
+    def close(self) -> None:
+        """Let go of the world, which a remembered log must not keep alive."""
+        self._functions = self.watch.list_functions()
+        del self.watch, self._world, self._seen
 
-        def name_line(point: CodePoint) -> RunLine:
-            first, shape = functions[point.path, point.function]
-            return RunLine(os.path.basename(point.path), point.function, shape, point.line - first)
+    def summarize(self) -> RunCode | None:
+        """Return the lines of a closed log until the end of the reaction to the last fault, if it has any."""
+        disturbances = [step for step in self.steps if step.is_disturbance]
+        end = disturbances[-1].seconds + REACTION_SECONDS if disturbances else math.inf
+        lines: set[RunLine] = set()
+        reaction: set[RunLine] = set()
+        is_disturbed = False
+        for step in takewhile(lambda step: step.seconds <= end, self.steps):
+            is_disturbed |= step.is_disturbance
+            for point in step.lines:
+                first, shape = self._functions[point.path, point.function]
+                line = RunLine(
+                    os.path.basename(point.path), point.function, shape, point.line - first
+                )
+                if is_disturbed and not step.is_close and line not in lines:
+                    reaction.add(line)
+                lines.add(line)
+        has_restart = any(step.is_restart for step in self.steps)
+        return RunCode(frozenset(lines), frozenset(reaction), has_restart) if lines else None
 
-        def name_lines(points: Iterable[CodePoint]) -> frozenset[RunLine]:
-            return frozenset(map(name_line, points))
 
-        routine = self._lines if self._before_faults is None else self._before_faults
-        reaction = self._lines - routine - self._at_closes
-        return RunCode(name_lines(self._lines), name_lines(reaction), self._has_restart)
+class _ReactionLog(LineLog):
+    """Ends the run as soon as it has nothing more to show."""
+
+    def __init__(self, world: World, disturbances: int) -> None:
+        super().__init__(world)
+        self._disturbances = disturbances
+        self._disturbances_seen = 0
+        self._end = math.inf
+
+    def before(self, event: Event, enabled: Sequence[Event]) -> None:
+        super().before(event, enabled)
+        if self._next.is_disturbance:
+            if not (self._disturbances_seen or self.watch.list_functions()):
+                raise _NoCode
+            self._disturbances_seen += 1
+            if self._disturbances_seen == self._disturbances:
+                self._end = self._next.seconds + REACTION_SECONDS
+        if self._next.seconds > self._end:
+            raise _SeenEnough
 
 
-def watch_trace(subject: Subject, trace: Trace) -> RunCode | None:
+def remember_lines(world: World, seed: int, violation: Violation, log: LineLog | None) -> None:
+    """Keep the lines of a failing run, so that nobody repeats it for them."""
+    if log is not None:
+        log.close()
+    remembered = _watched.setdefault(world, {})
+    if len(remembered) >= MAX_REMEMBERED_RUNS:
+        del remembered[next(iter(remembered))]
+    remembered[seed, violation.step, violation.detail.text] = log
+
+
+def log_lines(subject: Subject, trace: Trace) -> LineLog | None:
     """Return the lines of a failing trace, or None if they cannot be seen or the run goes differently."""
     follower = StrictReplay(trace, subject.world, len(trace))
     share_start(subject.world, trace.header.shared_start)
@@ -116,12 +156,19 @@ def watch_trace(subject: Subject, trace: Trace) -> RunCode | None:
     return _watch(subject, follower, trace.header.seed, trace.violation, trace.externals, follower)
 
 
+def watch_trace(subject: Subject, trace: Trace) -> RunCode | None:
+    """Return the summary of `log_lines`."""
+    log = log_lines(subject, trace)
+    return log.summarize() if log else None
+
+
 def watch_schedule(
     subject: Subject, choices: Sequence[Taken], seed: int, violation: Violation
 ) -> RunCode | None:
     """Do what `watch_trace` does, for the events of a run."""
     disturbances = [one for one in choices if isinstance(one, External) and one.label != REST]
-    return _watch(subject, Scripted(choices), seed, violation, len(disturbances))
+    log = _watch(subject, Scripted(choices), seed, violation, len(disturbances))
+    return log.summarize() if log else None
 
 
 def _watch(
@@ -131,17 +178,16 @@ def _watch(
     expected: Violation,
     disturbances: int,
     *others: Observer,
-) -> RunCode | None:
+) -> LineLog | None:
     world = subject.world
+    key = seed, expected.step, expected.detail.text
+    if key in (remembered := _watched.get(world, {})):
+        return remembered[key]
     if not supports(world, SupportsCodeWatch) or subject.world in _worlds_without_code:
         return None
-    remembered = _watched.setdefault(subject.world, {})
-    key = seed, expected.step, expected.detail.text
-    if key in remembered:
-        return remembered[key]
-    collector = _LineCollector(subject.world, world, disturbances)
+    log = _ReactionLog(subject.world, disturbances)
     try:
-        seen = execute(subject, strategy, seed, observer=Observers(*others, collector)).violation
+        seen = execute(subject, strategy, seed, observer=Observers(*others, log)).violation
         is_same = seen is not None and is_same_violation(expected, seen)
     except _SeenEnough:
         is_same = True
@@ -150,8 +196,5 @@ def _watch(
         return None
     except DemiError:
         return None
-    if len(remembered) >= MAX_REMEMBERED_RUNS:
-        del remembered[next(iter(remembered))]
-    code = collector.summarize()
-    remembered[key] = code if is_same and code.lines else None
-    return remembered[key]
+    remember_lines(subject.world, seed, expected, log if is_same else None)
+    return log if is_same else None

@@ -33,6 +33,7 @@ from demi.core.text_files import GZIP_MAGIC
 from demi.trace.foreign import HEAD_BYTES, refusal
 from demi.trace.locations import LOCATIONS
 from demi.trace.model import (
+    COPIES,
     CUE,
     DECIDES,
     DECIDING,
@@ -77,7 +78,7 @@ _encode = _encoder.encode
 _extra = attrgetter("extra")
 _COMMENTARY = frozenset(
     {DECIDES, DECIDING, IS_INPUT, LOCATIONS, REACTION, SENDER, THREADS, TIME, TOPOLOGY, UNSYNCED}
-    | {CUE, DECODED, RAN_LINES, UNDELIVERED}
+    | {COPIES, CUE, DECODED, RAN_LINES, UNDELIVERED}
 )
 
 

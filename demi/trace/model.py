@@ -171,6 +171,8 @@ CHOSEN = "chosen"
 REPLACED = "replaced"
 """The footer key that says that the minimizer has put other faults in the place of the original's."""
 
+COPIES = "copies"
+"""The footer key for what has become of the values that a cluster's violation names."""
 RAN_LINES = "ran_lines"
 """The footer key with checksums of the source lines that the servers of a cluster have run."""
 VARIATIONS = "variations"

@@ -13,7 +13,7 @@ from needs import require_program
 import demi
 from demi.interpose.processes.kernel.process import mapped, mapped_file
 from demi.render.cause import find_cause
-from demi.render.explanation import Explanation
+from demi.trace.clusters.copies import copies_of
 from demi.trace.clusters.sequence import sequence_of
 from demi.trace.locations import bare_function
 
@@ -46,9 +46,11 @@ def search(language, mode):
 
 
 @pytest.mark.parametrize("language", BUILDS)
-def test_a_line_that_only_a_restart_runs_is_the_lead(language):
+def test_a_line_that_only_a_restart_runs_is_the_lead(language, monkeypatch):
+    monkeypatch.setattr("demi.trace.clusters.copies.MAX_READABLE_LINES", 0)
     (found,) = search(language, "skips")
     trace = found.best.trace
+    assert bare_function(copies_of(trace)[0].places[0].frames[0]) in ("load", "main")
     lead = find_cause(trace).deciding
     assert lead.basis == "unusual" and lead.event.startswith("ext:restart")
     # A first start runs the rest of the start-up too.
@@ -58,13 +60,10 @@ def test_a_line_that_only_a_restart_runs_is_the_lead(language):
 
 def test_the_routine_function_that_acknowledges_a_lost_value_is_named():
     (found,) = search("python", "defers")
-    trace = found.best.trace
-    handler = sequence_of(trace).handlers[0]
-    value = trace.violation.detail.text.split()[0]
-    assert handler.location.frames[0].function == "add"
-    assert value in str(trace.entries[handler.step - 1].msg)
-    (related,) = (fact.text for fact in Explanation(trace).facts if fact.label == "related")
-    assert related.startswith(f"{handler.step} add")
+    (copies,) = copies_of(trace := found.best.trace)
+    place = copies.places[0]
+    assert place.frames[0].function == "add"
+    assert str(copies.value) in str(trace.entries[place.step - 1].msg)
 
 
 def test_a_server_that_dies_with_a_traceback_has_its_line():

@@ -31,6 +31,7 @@ RAFT = "traces/raft/raft-45.min.jsonl"
 CONTROLLER = "traces/sdn/failover.min.jsonl"
 CLUSTER = "traces/processes/jetstream.jsonl.gz"
 RACE = "tests/render/cases/seats.min.jsonl"
+COPIES = "tests/render/cases/unsynced-snapshot.jsonl.gz"
 WIDE = 200
 
 
@@ -72,11 +73,13 @@ def list_statements(description: dict[str, Any]) -> Iterator[str]:
         yield fact["label"] + fact["text"]
 
 
-@pytest.mark.parametrize("name", mostly_slow([*TRACES, RACE], RAFT, CONTROLLER, RACE))
+@pytest.mark.parametrize(
+    "name", mostly_slow([*TRACES, RACE, COPIES], RAFT, CONTROLLER, RACE, COPIES)
+)
 def test_each_view_states_the_grade_the_headline_the_story_and_every_fact(name: str) -> None:
     description, views = show_views(name)
     labels = {fact["label"] for fact in description["facts"]}
-    assert len(labels & {"cause", "lead"}) == 1
+    assert len(labels & {"cause", "lead"}) == 1 and ("look at" in labels) == (name == COPIES)
     for view, text in views.items():
         assert [
             one for one in list_statements(description) if squeeze(one) not in squeeze(text)

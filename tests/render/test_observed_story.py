@@ -113,12 +113,6 @@ def test_the_step_of_an_operation_is_watched_from_its_beginning_to_its_end():
         assert question.first_step < 699 and (question.last_step or 766) >= 753
 
 
-@pytest.mark.parametrize(
-    ("name", "options"),
-    [
-        ("read-through-cut", "--node n2 --steps 3-4 --line server.py:handle"),
-        ("deposed-leader", "--node n1 --steps 6-7 --line main.go:onVote"),
-    ],
-)
-def test_a_place_to_watch_is_suggested(name, options):
-    assert suggest_watch_options(read(name)) == options.split()
+@pytest.mark.parametrize("name", ["read-through-cut", "deposed-leader"])
+def test_no_place_to_watch_is_guessed_without_copies_or_a_lead(name):
+    assert suggest_watch_options(read(name)) == []

@@ -37,7 +37,7 @@ def test_the_heading_counts_the_same_steps_as_the_story():
     assert (message.data["step"], message.data["steps"]) == (4, 4)
 
 
-def test_faults_arrivals_and_elections_are_told_in_order():
+def test_faults_and_elections_are_told_in_order():
     assert story(
         Entry("c1!clock#1", log=("n1 add(700001) begins",)),
         Entry("ext:cut(n1,n2)#1", group="fault#1"),
@@ -51,19 +51,8 @@ def test_faults_arrivals_and_elections_are_told_in_order():
     ) == [
         (2, "the link between n1 and n2 is cut until step 4"),
         (3, "the messages from n1 to n3 are blocked until step 8"),
-        (5, "700001 first reaches n2, in append from n1"),
-        (7, "the client logs: n1 add(700001) ok"),
         (9, "n3 logs: n3 became leader"),
-        (9, "no message has visibly carried 700001 to n3"),
     ]
-
-
-def test_nothing_is_claimed_about_messages_that_encode_the_value():
-    assert story(
-        Entry("c1!clock#1", log=("n1 add(700001) begins",)),
-        Entry("n1>n3:append#1", msg={"value": "NzAwMDAx"}),
-        Entry("n1>c1:ok#1", log=("n1 add(700001) ok",)),
-    ) == [(3, "the client logs: n1 add(700001) ok")]
 
 
 def test_unsynced_files_and_silent_servers_are_told():

@@ -62,13 +62,13 @@ def with_caller_lines(subject: Subject, trace: Trace) -> Trace:
 
 
 def with_ran_code(subject: Subject, trace: Trace, *, is_minimal: bool = True) -> Trace:
-    """Return a finding without a fault point, with what `find_idle_line` needs. This makes one run.
+    """Return a finding without a fault point, with what `find_idle_line` needs.
 
     Among the many faults of a run that is not minimal, the last one seldom matters, and the line before it
     is the rarest of the run. So that line is not owed after every edit.
     """
     sources = SourceFiles(subject)
-    ran = find_ran_code(subject, trace, lambda name: sources.find(name) is not None)
+    ran = find_ran_code(subject, trace)
     if ran.last_new and is_minimal:
         trace = _with_lines(sources, trace, [_format_line(ran.last_new)])
     return with_ran_lines(subject, sources, trace, ran)

@@ -490,7 +490,7 @@ class FindingCollector:
             has_draft = True
         if has_draft:
             try:
-                self._confirm(trace, is_minimized)
+                trace = self._confirm(trace, is_minimized)
             except DivergenceError:
                 self._diverged_drafts[found.id] = trace
                 raise
@@ -511,7 +511,7 @@ class FindingCollector:
             self.interrupted = True
             return None
 
-    def _confirm(self, draft: Trace, is_minimized: bool) -> None:
+    def _confirm(self, draft: Trace, is_minimized: bool) -> Trace:
         """Replay a new trace from a cold start, unless the user interrupts. Raise DivergenceError."""
         from demi.fuzzer.record import confirm_draft
 
@@ -522,11 +522,11 @@ class FindingCollector:
         try:
             if not self.interrupted:
                 report(0)
-                confirm_draft(self.job.subject, draft, report, is_minimized=is_minimized)
-                return
+                return confirm_draft(self.job.subject, draft, report, is_minimized=is_minimized)
         except KeyboardInterrupt:
             self.interrupted = True
         self._listener(Notice(NOT_CONFIRMED, "unconfirmed", is_warning=True))
+        return draft
 
     def _process(self, path: Path, trace: Trace, *, minimize: bool) -> MinimizedViolation:
         """Process a saved violation, minimizing it if that is wanted and still possible."""

@@ -22,6 +22,7 @@ from demi.core.target import EPISODES
 from demi.engine.clusters.triage import Triage, find_explanation, separate_from_known
 from demi.engine.drivers import driver_for, is_cluster
 from demi.engine.events import (
+    CopiesFollowed,
     FindingMatch,
     Listener,
     MinimizedViolation,
@@ -40,6 +41,7 @@ from demi.fuzzer.run import ends_process
 from demi.fuzzer.unconfirmed import is_unconfirmed
 from demi.scheduler.execute import Subject, record, with_config
 from demi.scheduler.run_code import watch_trace
+from demi.trace.clusters.copies import copies_of
 from demi.trace.clusters.failure_name import handlers_of, with_handlers
 from demi.trace.clusters.sequence import sequence_of
 from demi.trace.codec import digest, load, save, sibling_path
@@ -277,7 +279,8 @@ def _keep_own_handlers(subject: Subject, finding: MinimizedViolation) -> Minimiz
 
 def _without_story(listener: Listener) -> Listener:
     """Return the listener for a violation that may turn out to be known, and then gets no such report."""
-    return lambda event: None if isinstance(event, StoryConfirmed) else listener(event)
+    early = StoryConfirmed, CopiesFollowed
+    return lambda event: None if isinstance(event, early) else listener(event)
 
 
 def _has_minimal_faults(finding: MinimizedViolation) -> bool:
@@ -356,10 +359,7 @@ def _keep_original(store: HuntStore, finding: MinimizedViolation) -> None:
 
 
 def note_ran_code(prepared: PreparedHunt, store: HuntStore, finding: MinimizedViolation) -> None:
-    """Give a cluster's run that is stored unminimized the lines which a recheck has to reach.
-
-    That takes a replay, so a search calls this after its report.
-    """
+    """Give a cluster's run that is stored unminimized the lines which a recheck has to reach."""
     subject = prepared.subject
     trace = finding.original
     match = finding.match if finding.report is None else finding.original_match
@@ -396,6 +396,8 @@ def _minimize(
     # Each worker must start the system anew, which pays only for the long runs of a cluster.
     is_cluster = prepared.plan.strategy == EPISODES and not in_memory
     workers = worker_count(settings) if is_cluster else 1
+    if any(copies.rule for copies in copies_of(finding.original)):
+        listener(CopiesFollowed(finding.original))
     try:
         with with_config(prepared.subject, finding.original.header.config) as subject:
             done = minimize_trace(

@@ -36,6 +36,7 @@ from demi.faults.recognize import kind_of
 from demi.interpose.framing.descriptors import Descriptors, read_descriptors
 from demi.interpose.network.model import TURN
 from demi.interpose.network.nodes import NodeSocket
+from demi.interpose.processes.copies.watcher import CopyWatcher
 from demi.interpose.processes.coverage.native import NativeTraps
 from demi.interpose.processes.coverage.watcher import CodeWatcher
 from demi.interpose.processes.kernel.node import ProcessNode
@@ -94,6 +95,7 @@ class ProcessInspection(ProcessLifecycle):
     """What `_in_project` has answered in this run, since most messages are sent from the same few files."""
 
     _code_watcher: CodeWatcher | None = None
+    _copy_watcher: CopyWatcher | None = None
     _waits_before: dict[object, Suspension] | None = None
     _unreached: tuple[Suspension, ...] = ()
     _at_disk_point: tuple[Suspension, ...] = ()
@@ -104,7 +106,7 @@ class ProcessInspection(ProcessLifecycle):
         """Forget the recorded senders of messages and stop recording them."""
         self._senders.clear()
         self._originals.clear()
-        self._code_watcher = None
+        self._code_watcher = self._copy_watcher = None
         for host in self.kernel.hosts:
             host.on_send = host.on_refusal = host.on_breakpoint = host.on_signal = None
             host.on_call = host.lasting_on_call

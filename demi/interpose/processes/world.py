@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import gc
 from bisect import bisect_left
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from itertools import count
 from math import inf
 from pathlib import Path
 from typing import Any
 
+from demi.core.clusters.evidence import CitedCall
 from demi.core.clusters.membership import Standing
 from demi.core.errors import TargetError
 from demi.core.events import FILL, NEXT_TURN, Event, Kind
@@ -39,6 +40,7 @@ from demi.interpose.notices import Notices
 from demi.interpose.processes.assertions import AssertionLog
 from demi.interpose.processes.compactions import CompactionWatch
 from demi.interpose.processes.containment import holds_file_lock, stays_inside
+from demi.interpose.processes.copies.watcher import CopyWatcher
 from demi.interpose.processes.faults.accepting import workers_of
 from demi.interpose.processes.faults.targeted_faults import AimedFaults
 from demi.interpose.processes.fills import FillStep
@@ -671,6 +673,12 @@ class ProcessWorld(ProcessInspection):
             self._view.touched = range(len(self.names))
         return step
 
+    def watch_copies(self, values: Collection[int], wrong: CitedCall | None) -> CopyWatcher:
+        """Follow some values for the rest of a run whose code is watched already."""
+        assert self._code_watcher is not None
+        self._copy_watcher = CopyWatcher(self, self._code_watcher, values, wrong)
+        return self._copy_watcher
+
     def tell(self, event: Event, line: str) -> Step:
         """Give the node of an input a further line, as a part of that input's step."""
         step = self.current = self.links.step = Step(event)
@@ -685,6 +693,8 @@ class ProcessWorld(ProcessInspection):
         kind, node, _, _ = event
         host = self.kernel.hosts[node]
         clock = self.kernel.clock
+        if self._copy_watcher is not None:
+            self._copy_watcher.begin_turn(event)
         if self._interruptions:
             self._next_turn(event)
         aimed = None
@@ -722,6 +732,8 @@ class ProcessWorld(ProcessInspection):
         self._hand_over_log(step)
         if len(step.sent) > 1:
             step.sent.sort()
+        if self._copy_watcher is not None:
+            self._copy_watcher.end_turn(step)
         if self._view is not None:
             self._view.update(node)
         return step

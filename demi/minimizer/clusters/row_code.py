@@ -11,11 +11,6 @@ from msgspec.structs import replace
 from demi.core.function_names import without_logger
 from demi.core.locations import SENDS, UNUSUAL, WRITES, CodePoint, Suspension, find_log_write
 from demi.minimizer.clusters.code_facts import CodeFacts
-from demi.minimizer.clusters.handlers import (
-    find_acknowledgements,
-    find_first_carriers,
-    find_senders,
-)
 from demi.minimizer.clusters.leads import FAULTED, UNHARMED, Lead
 from demi.trace.clusters.sequence import StepCode
 from demi.trace.locations import Location, SourceFiles
@@ -24,7 +19,6 @@ from demi.trace.model import Trace
 
 MAX_LEADS = 8
 MAX_WAITS = 3
-MAX_HANDLERS = 4
 LEAD_ROWS = 3
 MAX_FRAMES = 10
 MAX_UNUSUAL_LINES = 24
@@ -84,28 +78,6 @@ class RowCode:
             best.setdefault(lead.found.stack[0].function.partition(".func")[0], lead)
         shown = [*best.values()][:MAX_LEADS]
         return tuple(StepCode(lead.position + 1, self._locate(lead.found)) for lead in shown)
-
-    def list_handlers(self, tested: Sequence[int]) -> tuple[StepCode, ...]:
-        """Return the functions behind the steps that matter, apart from those that are leads.
-
-        `tested` are the positions of the deciding steps.
-        """
-        trace = self._trace
-        leads = self.list_leads()
-        handled = [*find_first_carriers(trace)[:1], *sorted(tested, reverse=True)]
-        meeting_damage = [len(trace) - 1, *(lead.step - 1 for lead in leads[:1])]
-        found = (
-            *find_senders(trace, find_acknowledgements(trace)),
-            *((at, self._locate(one)) for at in handled for one in self._list_effects(at)[:1]),
-            *find_senders(trace, meeting_damage),
-        )
-        best: dict[str, StepCode] = {}
-        for position, location in found:
-            if (trimmed := self._without_helpers(location)) is not None:
-                best.setdefault(trimmed.frames[0].function, StepCode(position + 1, trimmed))
-        for lead in leads:
-            best.pop(lead.location.frames[0].function, None)
-        return (*best.values(),)[:MAX_HANDLERS]
 
     def _list_effects(self, position: int) -> list[Suspension]:
         """Return the first stacks at which a step writes, and then those at which it sends."""

@@ -81,9 +81,8 @@ def select_sequence(trace: Trace, results: StepResults) -> CausalSequence:
         for at in sorted(evidence)
     )
     failing_runs = results.facts.failing_runs if results.facts else 1
-    handlers = code.list_handlers(results.deciding) if code else ()
     limits = (*results.code_limits,)
-    return CausalSequence(rows, failing_runs, results.untested, leads, waits, limits, handlers)
+    return CausalSequence(rows, failing_runs, results.untested, leads, waits, limits)
 
 
 class _Selector:

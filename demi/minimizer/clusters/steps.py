@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 from demi.core.clusters.triggers import After
 from demi.core.events import REST, Kind
-from demi.core.locations import UNUSUAL, WORKLOAD_CLIENT, CodePoint, LineQuery, SupportsCodeWatch
+from demi.core.locations import WORKLOAD_CLIENT, CodePoint, LineQuery, SupportsCodeWatch
 from demi.core.world import supports
 from demi.faults import kinds
 from demi.faults.arguments import duration_of
@@ -47,11 +47,6 @@ from demi.minimizer.clusters.experiments import (
 )
 from demi.minimizer.clusters.facts import Facts
 from demi.minimizer.clusters.groups import Group, groups_of
-from demi.minimizer.clusters.handlers import (
-    find_acknowledgements,
-    find_first_carriers,
-    find_sending_steps,
-)
 from demi.minimizer.clusters.harmless_faults import plan_harmless_faults
 from demi.minimizer.clusters.leads import Lead, rank_leads
 from demi.minimizer.clusters.observation import WatchedRecording
@@ -67,9 +62,11 @@ from demi.scheduler.clusters.instructions import (
     Until,
     exactly,
 )
+from demi.scheduler.clusters.observed_run import can_observe, list_followed_values, replay_observed
 from demi.scheduler.clusters.variations import choose_offset, with_roles
+from demi.trace.clusters.copies import copies_of, find_short_answer
 from demi.trace.clusters.sequence import Evidence
-from demi.trace.model import Trace
+from demi.trace.model import COPIES, Trace, with_footer_key
 
 VARIANTS = 3
 """The faults are repeated at so many other moments, to refute lines that the run has by chance."""
@@ -152,6 +149,13 @@ class StepTester:
     def test(self, is_thorough: bool) -> None:
         """Find the leads, and if `is_thorough` also freeze the nodes. Raises BudgetSpent."""
         results = self._results
+        subject = self._problem.subject
+        if list_followed_values(self._violation) and can_observe(subject):
+            results.verified = replay_observed(subject, self._trace, locate=True)
+        is_answered = results.verified is not None and find_short_answer(results.verified)
+        if is_answered and results.evidence and not is_thorough:
+            results.untested = NOT_TESTED  # The certificate has tested the faults.
+            return
         if is_too_long_to_test(self._problem.best):
             results.untested = "no step was tested, since the run still has too many faults"
             return
@@ -269,27 +273,21 @@ class StepTester:
         return start.lines
 
     def _watch_best_run(self, query: LineQuery, start: int) -> None:
-        """Collect the lines from the position `start` on, and also earlier stacks of the cited values."""
+        """Collect the lines from the position `start` on."""
         results = self._results
         is_short = len(self._log) - start <= SHORT_RUN_STEPS
         writing = {at for at, step in enumerate(self._log) if step.log or is_short}
-        carriers = find_first_carriers(self._trace)
-        responding = find_sending_steps(self._trace, find_acknowledgements(self._trace))
-        first = min(start, *carriers, *responding.values(), len(self._log))
-        writing.update(carriers, [len(self._log) - 1])
-        watched = WatchedRecording(self._problem, query, first, writing)
-        results.verified = watched.repeat(self._trace)
-        if results.verified is None:
+        writing.add(len(self._log) - 1)
+        watched = WatchedRecording(self._problem, query, start, writing)
+        if (verified := watched.repeat(self._trace)) is None:
             results.code_limits = [CHANGED_BY_WATCHING]
             return
+        copies = copies_of(results.verified) if results.verified else []
+        results.verified = with_footer_key(verified, COPIES, copies) if copies else verified
         results.code_limits = watched.limits
         # Without a fault, there is no healthy run that would tell which waits are ordinary.
         waits = watched.waits if self._own else ()
-        found = {
-            at: [one for one in stacks if at >= start or one.kind != UNUSUAL]
-            for at, stacks in watched.found.items()
-        }
-        results.code = CodeFacts(query.skipped, found, waits)
+        results.code = CodeFacts(query.skipped, watched.found, waits)
 
     def _test_faults(self, is_thorough: bool) -> None:
         experimenter = self._experimenter

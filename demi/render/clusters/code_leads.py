@@ -40,13 +40,11 @@ def explain_lead(trace: Trace, deciding: DecidingStep) -> str:
 
 
 def list_other_leads(trace: Trace, deciding: DecidingStep | None) -> Iterator[tuple[str, str]]:
-    """Yield a label and a list for the waits, the unusual lines and the handlers of the steps that matter,
-    apart from the deciding one.
-    """
+    """Yield a label and a list for the waits and for the unusual lines, apart from the deciding one."""
     if (sequence := sequence_of(trace)) is None:
         return
     shown = (deciding.step, deciding.frames) if deciding else None
-    lists = {"waits": sequence.waits, "unusual": sequence.leads, "related": sequence.handlers}
+    lists = {"waits": sequence.waits, "unusual": sequence.leads}
     for label, leads in lists.items():
         others = (lead for lead in leads if (lead.step, lead.location.frames) != shown)
         by_step = groupby(others, lambda lead: lead.step)

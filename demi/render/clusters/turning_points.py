@@ -21,7 +21,6 @@ from demi.machine.tcp import ACCEPTED, CONNECT, RESET
 from demi.render.clusters.value_story import (
     cited_values,
     find_writer,
-    follow_values,
     has_value_story,
     summarize_story,
 )
@@ -65,25 +64,20 @@ def find_turning_points(trace: Trace, first_fault: int) -> dict[int, list[str]]:
         first_fault: The step of its first input or fault. What is frequent before it is routine.
     """
     has_story = bool(summarize_story(trace)) or has_value_story(trace)
-    story = [Note(step, text, 0) for step, text in follow_values(trace)] if has_story else []
-    if story:  # Of what came before the value was written, only the faults themselves matter.
-        first_fault = min(note.step for note in story)
     notes = [note for note in _note_new_values(trace.entries) if note.step >= first_fault]
     if has_story:
         # The node that logs the value first is the workload's client, whose other lines are routine.
         writer = f"{find_writer(trace) or WORKLOAD_CLIENT}: "
-        told = {note.text for note in story}
-        logged = _note_log_lines(trace.entries, first_fault, set())
+        logged = _note_log_lines(trace.entries, first_fault, cited_values(trace))
         # That connections break and come back is told by the faults themselves.
         logged = [
             note
             for note in logged
-            if not note.text.startswith(writer)
+            if not (note.frequency and note.text.startswith(writer))
             and trace.entries[note.step - 1].name.label not in _CONNECTION_LABELS
         ]
-        notes += [note for note in logged if note.step >= first_fault and note.text not in told]
-        notes = story + notes
-        most = len(story) + MAX_NOTES_BESIDE_STORY
+        notes += [note for note in logged if note.step >= first_fault or not note.frequency]
+        most = MAX_NOTES_BESIDE_STORY
     else:
         notes += _note_log_lines(trace.entries, first_fault, cited_values(trace))
         most = MAX_NOTES

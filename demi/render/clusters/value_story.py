@@ -1,9 +1,8 @@
-"""Follow the value that a violation names through a run: who wrote it, and which messages carried it."""
+"""List the faults, the elections and the silent servers around a lost value or an outage."""
 
 from __future__ import annotations
 
 import re
-from collections import Counter
 from collections.abc import Iterator
 
 from demi.core.events import Kind
@@ -18,8 +17,6 @@ from demi.render.client_story import describe_fault
 from demi.trace.clusters.sequence import sequence_of
 from demi.trace.model import UNSYNCED, Entry, Trace
 
-LINES_PER_NODE = 2
-"""For the writer of a value, those are the request and its acknowledgement."""
 FAULTS_MAX = 8
 ELECTIONS_MAX = 4
 POWER_LOSSES_MAX = 3
@@ -44,39 +41,10 @@ def find_writer(trace: Trace) -> str:
     return next((node for node, line in logged if any(value in line for value in cited)), "")
 
 
-def follow_values(trace: Trace) -> Iterator[tuple[int, str]]:
-    """Yield the steps that tell the story of the cited values, each with a description.
-
-    Those are each node's first log lines with a value, its first delivery on each link, and the last
-    delivery to a node before a fault hits it while the value is in the system.
-    """
-    cited = sorted(cited_values(trace))
-    lines = Counter[str]()
-    links = set[tuple[str, str, str]]()
-    last_deliveries: dict[str, int] = {}
-    for step, entry in enumerate(trace, 1):
-        name = entry.name
-        if name.kind == Kind.DELIVER and not entry.fell and entry.msg is not None:
-            last_deliveries[name.node] = step
-            for value in (value for value in cited if value in str(entry.msg)):
-                if (name.peer, name.node, value) not in links:
-                    links.add((name.peer, name.node, value))
-                    yield step, f"{name.peer} to {name.node}: {name.label} carries {value}"
-        elif _is_fault(entry) and (links or lines) and name.node in last_deliveries:
-            before = last_deliveries.pop(name.node)
-            last = trace.entries[before - 1].name
-            yield before, f"{last.node} last hears {last.label} from {last.peer}"
-        for line in entry.log:
-            if lines[name.node] < LINES_PER_NODE and any(value in line for value in cited):
-                lines[name.node] += 1
-                yield step, f"{name.node}: {line}"
-
-
 def summarize_story(trace: Trace, unit: str = "step") -> list[tuple[int, str]]:
     """Return the steps that explain a lost write, a stale read or an outage, each with one sentence.
 
-    Those are the faults, the acknowledgement of each cited value, its arrival at each server, the
-    changes of leader, and the servers that the affected one no longer hears from.
+    Those are the faults, the changes of leader, and the servers that the affected one no longer hears from.
     The list is empty for any other violation. `unit` is the word for a position in the run.
     """
     violation = trace.violation
@@ -95,7 +63,6 @@ def summarize_story(trace: Trace, unit: str = "step") -> list[tuple[int, str]]:
         *faults,
         *find_unsynced(trace),
         *elections,
-        *_trace_values(trace),
         *_find_silences(trace),
     ]
     if violation is not None and is_outage:  # The table of rows cuts a long error off.
@@ -150,36 +117,6 @@ def _has_half_open_connection(trace: Trace, node: str, peer: str) -> bool:
         elif name.node == peer and (kind := kind_of_entry(entry)) and kind.loses_power:
             is_half_open = has_connected
     return is_half_open
-
-
-def _trace_values(trace: Trace) -> Iterator[tuple[int, str]]:
-    """Yield the outcome of the write of each cited value, and its first arrival at each server."""
-    writer = find_writer(trace)
-    readers = trace.violation.detail.nodes if trace.violation else ()
-    for value in sorted(cited_values(trace)):
-        logged = 0
-        reached = set[str]()
-        is_relayed = False
-        for step, entry in enumerate(trace, 1):
-            name = entry.name
-            is_delivery = name.kind == Kind.DELIVER and not entry.fell and name.node != writer
-            if is_delivery and name.node not in reached and value in str(entry.msg):
-                reached |= {name.node, name.peer}
-                if name.peer != writer:
-                    is_relayed = True
-                    yield (
-                        step,
-                        f"{value} first reaches {name.node}, in {name.label} from {name.peer}",
-                    )
-            for line in entry.log if name.node == writer else ():
-                if value not in line:
-                    continue
-                logged += 1
-                if logged == LINES_PER_NODE:
-                    yield step, f"the client logs: {line}"
-        # Where no server is seen to pass it on, the protocol encodes values, and absence means nothing.
-        if is_relayed and (missed := [node for node in readers if node not in reached]):
-            yield len(trace), f"no message has visibly carried {value} to {' or '.join(missed)}"
 
 
 def _find_elections(trace: Trace, first_step: int) -> list[tuple[int, str]]:

@@ -61,8 +61,6 @@ class CausalSequence(msgspec.Struct, frozen=True, omit_defaults=True):
     """For a hang, where servers wait at the end of all failing runs and not in a healthy cluster."""
     code_limits: tuple[str, ...] = ()
     """Why some code is not shown, and what would show it."""
-    handlers: tuple[StepCode, ...] = ()
-    """The functions that decide what is written or sent in the steps that matter, however routine."""
 
     @property
     def tested(self) -> int:
@@ -75,7 +73,7 @@ def sequence_of(trace: Trace) -> CausalSequence | None:
     sequence = stored_in_footer(trace.footer, SEQUENCE, CausalSequence)
     if sequence is None:
         return None
-    leads = *sequence.leads, *sequence.waits, *sequence.handlers
+    leads = *sequence.leads, *sequence.waits
     steps = *(row.step for row in sequence.rows), *(lead.step for lead in leads)
     stacks = *(one for row in sequence.rows for one in row.code), *(one.location for one in leads)
     has_frames = all(stack.frames for stack in stacks)

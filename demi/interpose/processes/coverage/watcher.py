@@ -9,6 +9,7 @@ from collections import defaultdict
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import cache, partial
+from typing import Protocol
 
 from demi.core.error_lines import find_first_error
 from demi.core.events import FIRST_EXTERNAL, Event, Kind
@@ -19,6 +20,7 @@ from demi.core.locations import (
     UNUSUAL,
     WAITING,
     WRITES,
+    CodePoint,
     FunctionShapes,
     LineQuery,
     Suspension,
@@ -69,6 +71,15 @@ def _opens_data(node: ProcessNode, thread: Thread) -> bool:
     return is_own or flags & os.O_ACCMODE != os.O_RDONLY
 
 
+class CodeListener(Protocol):
+    """Is told of each line and each system call at which a watched thread stops."""
+
+    def note_line(self, thread: Thread, line: CodePoint) -> bool:
+        """Return whether the line is rare; see `CodeWatcher.replant`."""
+
+    def note_call(self, thread: Thread) -> None: ...
+
+
 class CodeWatcher:
     """Watches some nodes for the rest of a run; see `CodeWatch`.
 
@@ -87,12 +98,15 @@ class CodeWatcher:
         name_file: Callable[[Process, str], str],
         count_lines: Callable[[], int],
     ) -> None:
+        self.nodes = nodes
+        self.listener: CodeListener | None = None
         self._nodes = {node.index: node for node in nodes}
         self._query = query
         self._name_file = name_file
         self._count_lines = count_lines
         self._unreadable: dict[Process, str] = {}
-        self._spent: defaultdict[tuple[Process, LineTraps], list[int]] = defaultdict(list)
+        self._spent = defaultdict[tuple[Process, LineTraps, bool], list[int]](list)
+        """The breakpoints that have been hit, and whether their lines are rare."""
         self._traps: list[LineTraps] = []
         self._found: dict[Suspension, None] = {}
         self._callers: dict[str, Stack] = {}
@@ -148,10 +162,8 @@ class CodeWatcher:
                 with suppress(Exception):  # As in `_attach_to`.
                     process.line_traps.plant(process, process.line_traps.add_loaded_code(process))
         if (begins_burst or restarted) and self._query.with_stacks:
-            for (process, traps), addresses in self._spent.items():
-                if process.threads and process.line_traps is traps:
-                    traps.plant(process, addresses)
-            self._spent.clear()
+            for one in self.nodes:
+                self.replant(one, with_routine=True)
         self._is_after_external = is_external
         if (node := self._nodes.get(event[1])) is not None:
             self._attach(node)
@@ -159,6 +171,23 @@ class CodeWatcher:
             node.on_call = self._note_call if with_writes or self._restarting else None
         self._stacks_left = MAX_STACKS_PER_STEP
         self._signalled = ()
+
+    def replant(self, node: ProcessNode, *, with_routine: bool) -> int:
+        """Report the rare lines of a node once more, or all its lines. Return their number."""
+        count = 0
+        for process, traps, is_rare in [*self._spent]:
+            if process.host is node and (is_rare or with_routine):
+                addresses = self._spent.pop((process, traps, is_rare))
+                if process.threads and process.line_traps is traps:
+                    traps.plant(process, addresses)
+                    count += len(addresses)
+        return count
+
+    def stop_at_calls(self, node: ProcessNode, running: Thread | None = None) -> None:
+        """Stop a node at each system call for the rest of its step."""
+        node.on_call = self._note_call
+        if running is not None:
+            running.tracee.stop_at_calls(True)
 
     def take_stacks(self) -> Sequence[Suspension]:
         found = self._found
@@ -177,11 +206,11 @@ class CodeWatcher:
             if self._query.with_stacks and line.function not in self._callers:
                 self._callers[line.function] = traps.read_stack(thread, address)[1:]
                 # Such a step may get a row, so its writes are worth a stop at each system call.
-                node.on_call = self._note_call
-                thread.tracee.stop_at_calls(True)
+                self.stop_at_calls(node, thread)
             stack = line, *self._callers.get(line.function, ())
             self._found[Suspension(UNUSUAL, node.index, "", stack)] = None
-            self._spent[process, traps].append(address)
+            is_rare = self.listener is not None and self.listener.note_line(thread, line)
+            self._spent[process, traps, is_rare].append(address)
         return traps.leave(thread, address)
 
     def _note_call(self, thread: Thread) -> None:
@@ -189,6 +218,8 @@ class CodeWatcher:
         tracee = thread.tracee
         if self._restarting and not process.line_traps and _opens_data(self._restarting, thread):
             self._attach_to(process)
+        if self.listener is not None:
+            self.listener.note_call(thread)
         if tracee.number not in _WRITES or not process.line_traps or not tracee.may_begin_call():
             return
         if not self._query.with_stacks:

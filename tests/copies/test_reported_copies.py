@@ -1,0 +1,97 @@
+"""The report of a real store says where its value was lost, and blames nothing that it cannot see."""
+
+import os
+import shutil
+from pathlib import Path
+
+import pytest
+
+import demi
+from demi.engine.loading.loader import load_code
+from demi.render.clusters.watch_hint import suggest_watch_options
+from demi.render.explanation import Explanation
+from demi.scheduler import run_code
+from demi.scheduler.clusters.new_lines import find_ran_code
+from demi.scheduler.clusters.observed_run import replay_observed
+from demi.scheduler.execute import Subject, as_recorded
+from demi.trace.clusters.copies import copies_of
+from demi.trace.codec import digest
+from demi.trace.model import COPIES, with_footer_key
+
+pytestmark = [pytest.mark.slow, pytest.mark.needs("ptrace")]
+FIXED = {'.split(" ")[:-1]': ".split()"}
+COMPRESSED = {
+    "import socket": "import socket, zlib",
+    '" ".join(sorted(values)).encode()': 'zlib.compress(" ".join(sorted(values)).encode(), wbits=-15)',
+    "file.read().decode()": "zlib.decompress(file.read(), wbits=-15).decode()",
+}
+UNSYNCED = {**FIXED, "os.fsync(file.fileno())": "pass", "crash": "power_loss"}
+INCOMPLETE = {**FIXED, "join(sorted(values)).encode()": "join(sorted(values)[:-1]).encode()"}
+NO_COMPACTION = {**FIXED, ">= 4": ">= 4000"}
+UNFLUSHED = {**NO_COMPACTION, ", flush=True": ""}
+DELETED = {**NO_COMPACTION, "server.bind(": "os.unlink('log')\nserver.bind("}
+
+
+@pytest.fixture(autouse=True)
+def project(tmp_path, monkeypatch):
+    monkeypatch.chdir(shutil.copytree(Path(__file__).with_name("project"), tmp_path / "project"))
+
+
+def search(edits, *, minimize=False):
+    for file in Path("store.py"), Path("target.py"):
+        text = file.read_text()
+        for old, new in edits.items():
+            text = text.replace(old, new)
+        file.write_text(text)
+    target = os.path.abspath("target.py")
+    return demi.fuzz(
+        target, seed=1, runs=1, settings={"scenario": "story"}, minimize=minimize
+    ).violations
+
+
+@pytest.mark.parametrize(
+    ("edits", "rule", "function"),
+    [
+        ({}, "destroyed", "read_snapshot"),
+        (COMPRESSED, "unseen", "read_snapshot"),
+        (UNSYNCED, "unsynced", "write_snapshot"),
+        (INCOMPLETE, "destroyed", "empty_log"),
+        (UNFLUSHED, "early ack", "append"),
+        (DELETED, "deleted", "append"),
+    ],
+    ids=["dropped", "compressed", "unsynced", "incomplete", "unflushed", "deleted"],
+)
+def test_the_function_at_fault_is_named_first(edits, rule, function):
+    (found,) = search(edits)
+    trace = found.best.trace
+    (copies,) = copies_of(trace)
+    place = copies.places[0]
+    assert (copies.rule, place.frames[0].function) == (rule, function)
+    assert ("cannot see into" in copies.limit) == (edits is COMPRESSED)
+    step = str(place.step)
+    assert suggest_watch_options(trace)[:6] == ["--node", "n1", "--from", step, "--to", step]
+    assert digest(with_footer_key(trace, COPIES, [])) == digest(trace)
+
+
+def test_the_correct_store_passes():
+    assert not search({**FIXED, "crash": "power_loss"})
+
+
+def test_a_minimized_run_has_its_own_copies_in_place_of_a_lead():
+    (found,) = search(UNFLUSHED, minimize=True)
+    trace = found.best.trace
+    (copies,) = copies_of(trace)
+    assert trace.header.parent and copies.value in trace.violation.detail.evidence.values
+    labels = [fact.label for fact in Explanation(trace).list_summary()]
+    assert labels[:3] == ["copies", "  n1", "look at"] and "lead" not in labels
+
+
+def test_the_run_that_confirms_a_failure_also_yields_its_lines(monkeypatch):
+    (found,) = search(UNFLUSHED)
+    trace = found.best.trace
+    target = as_recorded(load_code("target.py", Path.cwd(), "store", "store").target, trace.header)
+    with Subject(target, dict(trace.header.config)) as subject:
+        assert copies_of(replay_observed(subject, trace)) == copies_of(trace)
+        monkeypatch.setattr(run_code, "execute", None)
+        assert "append" in {line.function for line in find_ran_code(subject, trace).lines}
+        assert run_code.watch_trace(subject, trace).has_restart
