@@ -5,18 +5,19 @@ from __future__ import annotations
 import time
 from pathlib import Path
 
+from demi.cli.explore_points import weigh_in_time
 from demi.console.outcomes import OutcomeSummary, describe_progress, outcomes_message
 from demi.console.session import CommandSession
 from demi.console.violation import keep_and_show
 from demi.core.atomic_write import remove
 from demi.core.exercise import Exercise
-from demi.core.phase import CONTROL
 from demi.dpor.tally import SearchEnd
 from demi.engine.clusters.outcome_exploration import OutcomeExploration, ScenarioOutcomes
 from demi.engine.loading.loader import LoadedTarget
 from demi.engine.loading.settings import Settings
 from demi.engine.searching.findings import trace_path
 from demi.engine.status import ProgressStats
+from demi.engine.time_limit import is_overdue, limiting_time
 from demi.engine.verdict import find_unexcused
 from demi.operation_orders.tree import Node
 from demi.scheduler.execute import Subject
@@ -44,24 +45,27 @@ def explore_outcomes(
     rest = resume or trace_path(settings, f"{name}-{exploration.pattern}").with_suffix(".rest.json")
     exploration.fails = lambda outcome: outcome.ending.severity.fails(settings.strict)
     keeper = _Keeper(session, settings, exploration, rest)
-    with exploration:
-        keeper.search(f"explore {name}", full_screen)
-    has_rest = exploration.end is not SearchEnd.DONE and exploration.runs > 0
-    if has_rest:
-        exploration.save(rest)
-    elif exploration.end is SearchEnd.DONE and (resume or keeper.has_saved):
-        remove(rest)
-    failures = [
-        keep_and_show(session, loaded, subject, settings, trace, "explore")
-        for trace in keeper.findings.values()
-    ]
-    record = Exercise(runs=exploration.count_orders(), is_systematic=True)
-    if not (any(failures) or exploration.end is SearchEnd.INTERRUPTED):
-        with session.progress() as line:
-            line.update(CONTROL)
-            record = exploration.weigh_evidence()
-        seen = filter(None, (trace.violation for trace in keeper.findings.values()))
-        record.unexcused = find_unexcused(seen)
+    with limiting_time(settings.max_time):
+        with exploration:
+            keeper.search(f"explore {name}", full_screen)
+        if (
+            is_overdue()
+        ):  # That also keeps the runs from passing, so no unrecorded failure is overlooked.
+            exploration.end = SearchEnd.SECONDS
+        has_rest = exploration.end is not SearchEnd.DONE and exploration.runs > 0
+        if has_rest:
+            exploration.save(rest)
+        elif exploration.end is SearchEnd.DONE and (resume or keeper.has_saved):
+            remove(rest)
+        failures = [
+            keep_and_show(session, loaded, subject, settings, trace, "explore")
+            for trace in keeper.findings.values()
+        ]
+        record = Exercise(runs=exploration.count_orders(), is_systematic=True)
+        if not (any(failures) or exploration.end is SearchEnd.INTERRUPTED):
+            record = weigh_in_time(session, exploration.weigh_evidence)
+            seen = filter(None, (trace.violation for trace in keeper.findings.values()))
+            record.unexcused = find_unexcused(seen)
     report = OutcomeSummary(
         exploration,
         name,
@@ -126,7 +130,7 @@ class _Keeper:
     def _record(self, explored: ScenarioOutcomes) -> dict[Node, Path]:
         """Save a trace of each outcome, the violations first. Ctrl-C leaves the others without one."""
         paths: dict[Node, Path] = {}
-        outcomes = explored.search.list_outcomes()
+        outcomes = [] if is_overdue() else explored.search.list_outcomes()
         try:
             for outcome in sorted(outcomes, key=lambda one: not one.ending.fingerprint):
                 fingerprint = outcome.ending.fingerprint

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import closing
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -27,7 +27,7 @@ from demi.console.violation import (
 from demi.console.writer import DetailWriter, Line
 from demi.core.atomic_write import remove
 from demi.core.errors import DivergenceError, EngineGone
-from demi.core.exercise import Exercise
+from demi.core.exercise import CONTROL_RUN, STOPPED_BEFORE_CONTROL, Exercise
 from demi.core.invariant import Violation, worst_first
 from demi.core.phase import CONTROL
 from demi.dpor.tally import SearchEnd
@@ -40,12 +40,14 @@ from demi.engine.loading.project import load_entry_point
 from demi.engine.loading.settings import Settings
 from demi.engine.searching.findings import EnteredViolation, enter_violation, save_violation
 from demi.engine.status import ProgressStats
+from demi.engine.time_limit import MIN_SECONDS, is_overdue, limiting_time, seconds_left
 from demi.engine.verdict import find_unexcused
 from demi.fuzzer.clusters.points.causes import Cause
 from demi.scheduler.execute import Subject
 
 SAVE_SECONDS = 1.0
 """The progress is saved at most so often, and with each finding."""
+UNRECORDED = "the search was stopped before it was recorded, which --resume does"
 _ONE_SERVER_FIRST = (
     "try one server alone first: its trials are faster, and no peer hides what it loses"
 )
@@ -75,30 +77,29 @@ def explore_points(
         session.writer.note(notice("hint", _ONE_SERVER_FIRST))
     rest = resume or Path(settings.out) / f"{name}.rest.json"
     keeper = _Keeper(session, loaded, subject, settings, exploration, rest)
-    keeper.search(procedure, full_screen)
-    seconds = time.monotonic() - began
-    is_interrupted = exploration.end is SearchEnd.INTERRUPTED
-    if exploration.lacks_points and not (is_interrupted or exploration.has_idle_workers()):
-        why = exploration.explain_nothing()
-        session.writer.emit(notice("points", f"none, so orders are explored instead: {why}"))
-        return None
-    # All minimizations together get as long as the search had.
-    share = procedure.seconds / max(1, len(exploration.findings))
-    failures = keeper.report(
-        replace(settings, max_time=share, minimize=settings.minimize and not is_interrupted)
-    )
-    has_rest = exploration.count_trials() and (is_interrupted or not exploration.is_finished)
+    with limiting_time(settings.max_time):
+        keeper.search(procedure, full_screen)
+        seconds = time.monotonic() - began
+        is_interrupted = exploration.end is SearchEnd.INTERRUPTED
+        if exploration.lacks_points and not (is_interrupted or exploration.has_idle_workers()):
+            why = exploration.explain_nothing()
+            session.writer.emit(notice("points", f"none, so orders are explored instead: {why}"))
+            return None
+        # Without the user's limit, all minimizations together get as long as the search had.
+        total = max(seconds_left(), MIN_SECONDS) if settings.max_time else procedure.seconds
+        share = total / max(1, len(exploration.findings))
+        failures = keeper.report(
+            replace(settings, max_time=share, minimize=settings.minimize and not is_interrupted)
+        )
+        record = Exercise()
+        has_results = exploration.count_results() or exploration.is_finished
+        if has_results and not (failures or is_interrupted):
+            record = weigh_in_time(session, exploration.weigh_evidence)
+            record = replace(record, unexcused=find_unexcused(keeper.unaccepted))
+    is_unfinished = is_interrupted or keeper.has_unrecorded or not exploration.is_finished
+    has_rest = exploration.count_trials() and is_unfinished
     if exploration.count_trials() and not has_rest:
         remove(rest)
-    record = Exercise()
-    if (exploration.count_results() or exploration.is_finished) and not (
-        failures or is_interrupted
-    ):
-        with session.progress() as line:
-            line.update(CONTROL)
-            record = replace(
-                exploration.weigh_evidence(), unexcused=find_unexcused(keeper.unaccepted)
-            )
     record.add(Exercise(unconfirmed=keeper.unconfirmed))
     report = PointSummary(
         exploration,
@@ -112,6 +113,19 @@ def explore_points(
     )
     session.writer.emit(report.message())
     return int(report.decision.exit_code)
+
+
+def weigh_in_time(session: CommandSession, weigh: Callable[[], Exercise]) -> Exercise:
+    """Return the evidence of an exploration with its control, or the lack of it if the time runs out."""
+    try:
+        if not is_overdue():
+            with session.progress() as line:
+                line.update(CONTROL)
+                return weigh()
+    except KeyboardInterrupt:
+        if not is_overdue():
+            raise
+    return Exercise(runs=1, unchecked={CONTROL_RUN: STOPPED_BEFORE_CONTROL})
 
 
 @dataclass
@@ -145,14 +159,27 @@ class _Keeper:
             with closing(self.exploration.run(start_pool)) as ticks:
                 self._follow(ticks, full_screen)
         except KeyboardInterrupt:
-            pass
+            if is_overdue():
+                self.exploration.end = SearchEnd.SECONDS
         except EngineGone as error:
             self._errors.append(error)
         self._save()
-        with self.session.progress() as line:
-            for finding in self.exploration.findings[self._recorded :]:
-                line.update(f"recording {finding.cause.violation.fingerprint}")
-                self._enter(finding)
+        try:
+            with self.session.progress() as line:
+                while self.has_unrecorded and not is_overdue():
+                    finding = self.exploration.findings[self._recorded]
+                    line.update(f"recording {finding.cause.violation.fingerprint}")
+                    self._enter(finding)
+        except KeyboardInterrupt:
+            if not is_overdue():
+                raise
+        results = (one.cause.violation for one in self.exploration.findings[self._recorded :])
+        for violation in *results, *self.exploration.list_unexamined():
+            self.unconfirmed.setdefault(violation.fingerprint, UNRECORDED)
+
+    @property
+    def has_unrecorded(self) -> bool:
+        return self._recorded < len(self.exploration.findings)
 
     def _follow(self, ticks: Iterator[None], full_screen: bool) -> None:
         exploration = self.exploration
@@ -207,7 +234,7 @@ class _Keeper:
         # Which of several findings comes first is known only once all are matched with the stored ones.
         reporter = MinimizeReporter(session, prints_story=len(self._entered) == 1)
         for cause, entered in sorted(self._entered, key=lambda one: worst_first(one[0].violation)):
-            is_stopped = any(finding.interrupted for _, finding in found)
+            is_stopped = is_overdue() or any(finding.interrupted for _, finding in found)
             with reporter:
                 own = replace(settings, minimize=False) if is_stopped else settings
                 found.append((cause, entered.process(own, reporter)))

@@ -11,6 +11,8 @@ from contextlib import contextmanager, suppress
 from types import FrameType
 from typing import TYPE_CHECKING
 
+from demi.engine.time_limit import is_overdue
+
 if TYPE_CHECKING:
     from demi.core.world import World
 
@@ -54,7 +56,7 @@ def answering_interrupts(world: World, is_quiet: bool) -> Iterator[None]:
 
     def answer(number: int, frame: FrameType | None) -> None:
         signal.signal(signal.SIGINT, signal.default_int_handler)
-        if os.getpid() == command:  # Its forks inherit the handler.
+        if os.getpid() == command and not is_overdue():  # Its forks inherit the handler.
             start = "\n" if os.isatty(_STANDARD_ERROR) else ""  # after a live progress line
             with suppress(OSError):  # `sys.stderr` may be in the middle of a write.
                 os.write(_STANDARD_ERROR, f"{start}{STOPPING}\n".encode())

@@ -19,6 +19,7 @@ from demi.engine.drivers import driver_for
 from demi.engine.rechecking.judgement import OtherOrders, RecheckRuns
 from demi.engine.rechecking.recheck_request import RecheckRequest, RecheckState
 from demi.engine.rechecking.reproduction import REPORT, RecheckReport
+from demi.engine.time_limit import seconds_left
 from demi.engine.verdict import exit_code_of
 from demi.fuzzer.driver import RECHECK_MAX_STEPS
 
@@ -199,7 +200,7 @@ class Rechecker(NamedTuple):
 
             def keep_going(so_far: ClusterRecheck) -> bool:
                 reporter.report(so_far)
-                return self.request.is_patient or not 0 < self.seconds <= progress.elapsed
+                return self.request.is_patient or seconds_left() > 0
 
             result = recheck_faults(self.subject, self.trace, self.request, keep_going)
         seen = result.violation

@@ -9,7 +9,7 @@ from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass, field, replace
 from functools import partial
 
-from demi.core.branching import SupportsBranching, estimate_cold_seconds, share_start, starting_cold
+from demi.core.branching import SupportsBranching, share_start, starting_cold
 from demi.core.clusters.checks import count_confirmation_seconds
 from demi.core.clusters.run_code import RunCode
 from demi.core.errors import DivergenceError, UsageError
@@ -53,15 +53,15 @@ VERIFYING = "verify"  # what progress is told when the search is over
 VERIFICATIONS = 3  # strict replays of the result: one could be luck on a nondeterministic target
 NO_LUCK_EVENTS = 1000  # so many do not repeat by luck, and each replay of them takes seconds
 
-FINAL_RUNS = 2  # to record and verify a cluster's result; their time is kept back from the budget
-
-RUN_COST_FACTOR = 2  # such a run also checks and locates, and so takes longer than its bare steps
+QUICK_RECORDING_SECONDS = (
+    1.0  # after Ctrl-C, the best run is still recorded if the last took no longer
+)
 
 RECORDING_SHARE = 0.05  # of the time, for saving intermediate results if there are checkpoints
 
 FULL_COLLECTION_INTERVAL = 200  # collections of younger objects; Python's default is 10
 
-SHRINKING_SHARE = 0.65  # of the budget for a run in episodes; the rest is for testing its steps
+SHRINKING_SHARE = 0.65  # of the replays for a run in episodes; the rest is for testing its steps
 
 
 @dataclass(frozen=True, slots=True)
@@ -133,7 +133,8 @@ def minimize(
 ) -> Report:
     """Reduce a failing trace to a minimal one with the same violation.
 
-    On Ctrl-C or at the end of the budget, the best run so far is returned.
+    On Ctrl-C or at the end of the budget, the best run so far is returned. After Ctrl-C, real programs
+    make no further run, so the result is then the trace that `keep` has got last.
 
     Args:
         pipeline: A pipeline or its name. `default` selects the target's own.
@@ -207,8 +208,7 @@ def minimize(
         problem.limit_spending(1.0)
         if is_scripted(problem):
             plain, certified = recorder.keep_certified(whys, findings)
-            if progress:
-                progress(TESTING_STEPS, len(problem.best.plan), problem.replays)
+            problem.begin_stage(TESTING_STEPS)
             if on_story is not None:
                 on_story(summarize(story := certified, 0, {}))
             test = partial(_test_steps, StepTester(problem, findings, plain), tests_all_steps)
@@ -219,18 +219,24 @@ def minimize(
         interrupted = True
     finally:
         engine.close()
+    may_stop_at_once = keep is not None and has_costly_replays(subject.world)
     try:
-        if progress:
-            progress(VERIFYING, len(problem.best.plan), problem.replays)
-        minimal, verified = _finish(problem, recorder, findings, whys, interrupted)
+        if interrupted and may_stop_at_once:
+            recorder.catch_up_if_quick()
+            return summarize(*recorder.take_kept(findings), {})
+        problem.begin_stage(VERIFYING)
+        minimal, verified = _finish(
+            problem, recorder, findings, whys, interrupted or problem.is_out_of_time
+        )
         problem.subject = problem.home
         met = sorted(problem.others.items()) if records_others else ()
         locate = not (interrupted or exhausted)
         others = {name: _record_result(problem, run, trace, locate) for name, run in met}
     except KeyboardInterrupt:
-        if story is None:
+        if not may_stop_at_once:
             raise
-        return replace(summarize(story, 0, {}), interrupted=True)
+        interrupted = True
+        return summarize(*recorder.take_kept(findings), {})
     return summarize(minimal, verified, others)
 
 
@@ -239,13 +245,13 @@ def _finish(
     recorder: RecordedRun,
     findings: StepResults,
     whys: Sequence[RemovalResult | None],
-    is_interrupted: bool,
+    is_hurried: bool,
 ) -> tuple[Trace, int]:
     """Return the trace of the best run, and how often it has been replayed strictly."""
-    # After Ctrl-C the user waits for these replays.
-    is_once_enough = is_interrupted or len(problem.best.plan) > NO_LUCK_EVENTS
+    # After Ctrl-C or the time limit, the user waits for these replays.
+    is_once_enough = is_hurried or len(problem.best.plan) > NO_LUCK_EVENTS
     original = problem.original
-    if is_interrupted and not findings.verified and _is_recorded(problem, problem.best, original):
+    if is_hurried and not findings.verified and _is_recorded(problem, problem.best, original):
         # `first_run` has replayed this very trace.
         findings.verified = _record_result(problem, problem.best, original, locate=False)
     verified = 1 if is_once_enough or findings.verified else VERIFICATIONS
@@ -256,19 +262,18 @@ def _finish(
     return _verify(problem, recorded, whys, attempts), verified
 
 
-def estimate_final_seconds(world: World) -> float:
-    """Return the wall time that it will take to record and verify a cluster's latest run."""
-    return FINAL_RUNS * RUN_COST_FACTOR * estimate_cold_seconds(world)
+def has_costly_replays(world: World) -> bool:
+    """Return whether one replay may take longer than anybody waits after Ctrl-C."""
+    return world.capabilities.how == "processes"
 
 
 def _begin(subject: Subject, trace: Trace, budget: Budget) -> tuple[ShorterRun, Budget]:
     """Replay the original, and return it with the budget that is left for the candidates."""
     began = time.monotonic()
     first = first_run(subject, trace)
-    if subject.target.profile(subject.config).strategy != EPISODES:
+    if not has_costly_replays(subject.world):
         return first, budget
-    reserve = estimate_final_seconds(subject.world)
-    return first, budget.without(time.monotonic() - began + reserve)
+    return first, budget.without(time.monotonic() - began)
 
 
 def _test_steps(
@@ -289,6 +294,8 @@ class RecordedRun:
         self._last: tuple[Subject, ShorterRun, Trace] | None = None
         self._next_due = 0.0
         self._is_behind = False
+        self._recording_seconds = 0.0
+        self._kept: Trace | None = None
 
     def record_improvement(self, run: ShorterRun) -> None:
         """Pass a better run to `keep` as a trace, unless that would take too much of the time."""
@@ -308,10 +315,29 @@ class RecordedRun:
         trace = _record_result(self._problem, run, self._original, locate=is_complete)
         self._last = (self._problem.subject, run, trace) if is_complete else None
         assert self._keep is not None  # else nobody calls this
-        self._keep(add_certificate(trace, ()))
+        self._kept = add_certificate(trace, ())
+        self._keep(self._kept)
+        self._recording_seconds = self._problem.elapsed() - began
         if not is_complete:
-            seconds = self._problem.elapsed() - began
-            self._next_due = began + seconds / RECORDING_SHARE
+            self._next_due = began + self._recording_seconds / RECORDING_SHARE
+
+    def catch_up_if_quick(self) -> None:
+        if self._recording_seconds <= QUICK_RECORDING_SECONDS:
+            self.catch_up()
+
+    def take_kept(self, findings: StepResults) -> tuple[Trace, int]:
+        """Return the best trace that exists without a further run, and how often it was replayed strictly."""
+        problem = self._problem
+        original = self._original
+        if findings.verified is not None:
+            trace = self.best(findings.verified)
+            trace = with_sequence(trace, select_sequence(trace, findings))
+            return redact_trace(add_certificate(trace, problem.known.certificate)), 1
+        if self._kept is not None:
+            return redact_trace(self._kept), 0
+        # `first_run` has replayed the original.
+        trace = replace(original, header=replace(original.header, strategy=MINIMIZED))
+        return add_certificate(_as_result(problem, problem.first, trace, original), ()), 1
 
     def keep_certified(
         self, whys: Sequence[RemovalResult | None], findings: StepResults
@@ -328,7 +354,8 @@ class RecordedRun:
             self._problem, self._problem.best, self._original, locate=False, with_messages=True
         )
         kept = add_certificate(with_sequence(trace, select_sequence(trace, findings)), whys)
-        kept = redact_trace(kept)
+        kept = self._kept = redact_trace(kept)
+        self._is_behind = False
         if self._keep is not None:
             self._keep(kept)
         return trace, kept

@@ -11,6 +11,7 @@ import time
 from collections import deque
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field, replace
+from math import inf
 from typing import Any, NamedTuple, Protocol
 
 from demi.core.errors import ContractError, DemiError, TargetError, raised_by_user
@@ -194,6 +195,7 @@ class OracleLevel[Problem](Protocol):
 
 
 CLOCK_STRIDE = 256  # steps between looks at the clock
+MAX_RESERVED_SHARE = 0.3  # of a time limit; the rest is for reducing. It is a guess.
 
 
 @dataclass(frozen=True, slots=True)
@@ -218,7 +220,8 @@ class Spending:
     def __init__(self, budget: Budget) -> None:
         self.replays = 0
         self.usable_share = 1.0
-        """The part of the budget that may be spent now. The rest is kept for later work."""
+        """The part of the replays that may be spent now, or inf if the time does not count either."""
+        self._reserved_seconds = 0.0
         self._budget = budget
         self._started = time.monotonic()
 
@@ -234,8 +237,16 @@ class Spending:
         self.replays += 1
 
     def check_time(self) -> None:
-        if self._budget.seconds and self.elapsed() >= self.usable_share * self._budget.seconds:
+        if self.usable_share < inf and self.is_out_of_time:
             raise BudgetSpent
+
+    @property
+    def is_out_of_time(self) -> bool:
+        return 0 < self._budget.seconds <= self.elapsed() + self._reserved_seconds
+
+    def reserve(self, seconds: float) -> None:
+        """Keep so much time back from now on, but never most of it."""
+        self._reserved_seconds = min(seconds, MAX_RESERVED_SHARE * self._budget.seconds)
 
     def clock(self) -> TimeLimitObserver | None:
         """Return an observer that aborts a replay when time is up, or None without a time limit."""

@@ -50,6 +50,9 @@ from demi.scheduler.record import changes
 from demi.trace.model import Trace
 
 REFUSALS_MAX = 20  # candidates in a row that the target could not run, before the best is run again
+ADOPTION_RUNS = (
+    3  # that check a cluster's list: without faults, with reading clients, and with the full wait
+)
 CACHED_MAX = 1_000  # events; longer candidates are rarely met twice, and their runs are large
 WATCHED_MAX = 200  # events; on longer ones it costs more time than it saves
 WATCHED = (Match.CAUSE, Match.EXACT, Match.NEWEST)
@@ -94,7 +97,6 @@ class Problem:
         tell_first_story: Is called if the best run of a cluster is short, long before it is final.
         other_bugs: See `driver.minimize`, also for `is_same_failure`.
         has_slow_recovery: A candidate that was ended early has passed its full check.
-        seconds_limit: The value of `elapsed` at which the budget ends.
         known: Results that passes leave for later passes.
         races: The races that the certificate names.
         notes: Free storage for the passes and oracles of plug-ins.
@@ -120,7 +122,6 @@ class Problem:
         self._best_without_growth = subject, first, False
         self._may_grow = True
         self.known = KnownRun()
-        self.seconds_limit = budget.seconds or inf
         self.earlier_operations = operations_result_of(trace)
         self.has_slow_recovery = False
         self.notes: dict[str, object] = {}
@@ -176,6 +177,10 @@ class Problem:
     def replays(self) -> int:
         """The number of replays so far."""
         return self._spending.replays
+
+    @property
+    def is_out_of_time(self) -> bool:
+        return self._spending.is_out_of_time
 
     def elapsed(self) -> float:
         """Return the wall-clock seconds since the start."""
@@ -256,9 +261,16 @@ class Problem:
     def evaluate(self, strategy: Lenient) -> Trial:
         """Do what `attempt` does, but leave it to the caller to check the run's cause and to adopt it."""
         self._spending.replay()
+        began = self.elapsed()
         trial = self._replay(strategy)
+        if trial.run is not None:
+            self._spending.reserve(ADOPTION_RUNS * (self.elapsed() - began))
         self._report_progress()
         return trial
+
+    def begin_stage(self, name: str) -> None:
+        self.stage = name
+        self._report_progress()
 
     def _report_progress(self) -> None:
         if self._progress:
@@ -315,7 +327,7 @@ class Problem:
         return shows_any(self.subject, self.seed, self.other_bugs, run)
 
     def limit_spending(self, share: float) -> None:
-        """Let only this share of the whole budget be used, until the next call."""
+        """Let only this share of all replays be used, until the next call."""
         self._spending.usable_share = share
 
     @contextmanager
@@ -331,6 +343,7 @@ class Problem:
     def better(self, run: ShorterRun) -> None:
         """Adopt a failing run as the best one so far."""
         self.best, self.reached = run, self.replays
+        self._spending.reserve(0.0)
         self.known.certificate = ()
         self._answers.forget_ends()
         if not self.has_grown and self.subject.world is self.home.world:

@@ -11,8 +11,8 @@ from typing import Any
 
 import pytest
 
+from demi.engine import time_limit
 from demi.engine.loading.references import open_findings, resolve_finding
-from demi.engine.searching import minimize as shrink
 from demi.engine.searching.originals import store_minimized
 from demi.minimizer.driver import link_to_original
 from demi.store.findings import finding
@@ -144,11 +144,11 @@ def test_a_replay_that_outlasts_the_time_limit_is_no_interruption(
     monkeypatch: pytest.MonkeyPatch, handler: Any
 ) -> None:
     """Nobody pressed Ctrl-C: a hunt reports the violation that it could not minimize."""
-    monkeypatch.setattr(shrink, "GRACE_SECONDS", 0.0)
+    monkeypatch.setattr(time_limit, "MIN_OVERTIME_SECONDS", 0.0)
     before = signal.signal(signal.SIGINT, handler)
     try:
-        late = pytest.raises(shrink.OutOfTime, match=r"one replay takes longer than 0\.01 s")
-        with late, shrink.deadline(0.01):
+        late = pytest.raises(time_limit.OutOfTime, match=r"one replay takes longer than 0\.01 s")
+        with late, time_limit.limiting_time(0.01):
             while True:
                 pass
         assert signal.getsignal(signal.SIGINT) is handler

@@ -144,9 +144,11 @@ def test_ctrl_c_prints_the_state_and_the_same_command_continues(project):
         stopped, summary = map(json.loads, process.communicate()[0].splitlines())
     assert (process.returncode, summary["verdict"]) == (130, "interrupted")
     assert stopped["passed"] >= 3 and "failed before now pass" in stopped["early_answer"]
-    later = project.demi("again -j 1 --max-time 0.01").lines["again"]
-    assert later["can_continue"] and not later["remarks"]
-    assert later["counts"]["variations"] + later["counts"]["other_runs"] > stopped["passed"]
+    first, second = (project.demi("again -j 1 --max-time 0.01").lines["again"] for _ in range(2))
+    assert second["can_continue"] and not second["remarks"]
+    # The first keeps its limit. The second has to add a run, or repeating it would never end.
+    counts = [one["counts"]["variations"] + one["counts"]["other_runs"] for one in (first, second)]
+    assert stopped["passed"] <= counts[0] < counts[1]
 
 
 def test_an_edit_of_only_the_options_of_a_target_discards_the_progress(project):

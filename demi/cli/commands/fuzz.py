@@ -62,7 +62,7 @@ def fuzz(
     ] = None,
     max_time: Annotated[
         str | None,
-        typer.Option(help="Stop after 30s, 2m or 1h; the minimizer has the same limit [none]."),
+        typer.Option(help="Stop after 30s, 2m or 1h, which includes minimizing [none]."),
     ] = None,
     each: Annotated[
         bool,

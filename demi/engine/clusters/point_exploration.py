@@ -15,6 +15,7 @@ import msgspec
 from demi.core.errors import UsageError
 from demi.core.exercise import NEEDS_NO_WORKER, Exercise
 from demi.core.formatting import plural
+from demi.core.invariant import Violation
 from demi.core.phase import STARTING, current_phase
 from demi.core.target import Config, variable_settings
 from demi.dpor.tally import SearchEnd
@@ -165,6 +166,11 @@ class PointExploration:
                 for variant, known in self.findings
             ):
                 self.findings.append(PointFinding(self.current, cause))
+
+    def list_unexamined(self) -> list[Violation]:
+        """Return the violations of the trials that an interruption has left without a verdict."""
+        results = (result for search in self.searches for result in search.unexamined.values())
+        return [result.violation for result in results if result.violation is not None]
 
     def record(self, finding: PointFinding, *, locate: bool) -> Trace:
         """Return the trace of a finding. Raises DivergenceError."""

@@ -62,6 +62,7 @@ class PointSearch:
     Attributes:
         survey: None until it is complete.
         results: Those of the first trials.
+        unexamined: The failing trials that are not among them yet.
     """
 
     def __init__(self, seed: int, saved: SavedSearch | None = None) -> None:
@@ -71,6 +72,7 @@ class PointSearch:
         self.trials: list[PointTrial] = []
         self.results: list[PointResult] = []
         self.causes: list[Cause] = []
+        self.unexamined: dict[PointTrial | None, PointResult] = {}
 
     def make_survey(self, pool: Pool, max_calls: int = 0) -> Iterator[None]:
         """Set `survey`, unless that takes more than a positive `max_calls` system calls."""
@@ -118,7 +120,8 @@ class PointSearch:
         self, pool: Pool, is_over: Callable[[], bool] = lambda: False
     ) -> Iterator[None]:
         """Once `is_over`, no trial begins, but a failure that was seen still gets its verdict."""
-        failed: dict[PointTrial | None, PointResult] = {}
+        failed = self.unexamined
+        failed.clear()
         arrived: dict[PointTrial | None, PointResult] = {}
         waiting = iter(self.trials[len(self.results) :])
         while len(self.results) < len(self.trials):

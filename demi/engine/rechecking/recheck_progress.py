@@ -22,6 +22,8 @@ from demi.trace.codec import digest
 from demi.trace.model import Trace
 
 _FORMAT = 4
+_NO_NEW_RESULT = "no new result"
+"""This key among the results says that the latest check has added none."""
 _DAMAGED = "their file is damaged"
 _NEWER_FORMAT = "a newer release of demi has written their file"
 _OTHER_RELEASE = "another release of demi has made them"
@@ -53,7 +55,7 @@ class SavedProgress:
     def __init__(self, subject: Subject, trace: Trace, request: RecheckRequest) -> None:
         self.remark = ""
         self._results: dict[str, bytes] = {}
-        self._has_new_result = False
+        self._owes_result = False
         self._path: Path | None = None
         if not request.progress:
             return
@@ -66,7 +68,9 @@ class SavedProgress:
             self._path = None
         elif why:
             self.remark = f"the saved runs of an earlier check are discarded, since {why}"
-            self._write()
+        self._owes_result = _NO_NEW_RESULT in self._results
+        self._results[_NO_NEW_RESULT] = b""
+        self._write()
 
     def _load(self, path: Path) -> str:
         try:
@@ -89,8 +93,11 @@ class SavedProgress:
 
     @property
     def may_stop(self) -> bool:
-        """Whether a time limit applies. Each check adds a run, or repeating a short one would never end."""
-        return self._path is None or self._has_new_result
+        """Whether a time limit applies.
+
+        If the last check has added no run, this one must, or repeating a short one would never end.
+        """
+        return self._path is None or not self._owes_result
 
     def get[Result](self, name: str, kind: type[Result]) -> Result | None:
         if name not in self._results:
@@ -102,7 +109,8 @@ class SavedProgress:
 
     def put(self, name: str, result: object) -> None:
         """Write the file at once, so that a killed command loses only the runs that it was making."""
-        self._has_new_result = True
+        self._owes_result = False
+        self._results.pop(_NO_NEW_RESULT, None)
         if self._path is not None:
             self._results[name] = msgspec.msgpack.encode(result)
             self._write()

@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from demi.core.errors import ContractError, DemiError, DivergenceError, TargetError
+from demi.core.exercise import UnjudgedRun
 from demi.core.invariant import Severity, describe_briefly, worst_first
 from demi.core.target import EPISODES, OUTAGE_LIMIT
 from demi.engine.drivers import driver_for
@@ -31,6 +32,7 @@ from demi.engine.events import (
 )
 from demi.engine.prepare import HuntJob
 from demi.engine.searching.deferred import DeferredFailures, SavedRun
+from demi.engine.time_limit import OutOfTime, is_overdue
 from demi.engine.verdict import find_unexcused
 from demi.fuzzer.results import Advisory, FoundRun, HuntResult, merge_advisories
 from demi.fuzzer.run import ends_process
@@ -55,7 +57,7 @@ MAX_WAITING_RUNS = 100
 
 STILL_RECORDING = "the violation is still being recorded; press Ctrl-C again to give it up"
 NOT_CONFIRMED = (
-    "the following violation is saved, but Ctrl-C came before a cold start had confirmed it;"
+    "the following violation is saved, but was stopped before a cold start had confirmed it;"
     " demi replay does that"
 )
 
@@ -109,6 +111,7 @@ class FindingCollector:
         self._saved_early: dict[tuple[int, int], tuple[Path, Trace]] = {}
         self._diverged_drafts: dict[tuple[int, int], Trace] = {}
         self._unconfirmed: dict[str, str] = {}
+        self._unrecorded: set[UnjudgedRun] = set()
         self._excused: set[str] = set()
         self._waiting: list[FoundRun] = []
         self._deferred = DeferredFailures(job)
@@ -148,7 +151,7 @@ class FindingCollector:
         with suppress(KeyboardInterrupt, DemiError):
             for found in runs:
                 # Recording takes as long as the run, which a time limit does not grant a mere suspicion.
-                if OUTAGE_LIMIT in found.checks and not self.interrupted:
+                if is_overdue() or (OUTAGE_LIMIT in found.checks and not self.interrupted):
                     continue
                 path = str(save(self._draft_quickly(found)))
                 self._listener(Notice(path, "saved", is_warning=True, data={"saved": path}))
@@ -226,27 +229,37 @@ class FindingCollector:
                 path, trace = self._saved_early.pop(found.id) if is_saved else self._record(found)
                 saved.append(SavedRun(_as_recorded(found, trace), path, trace))
             except DemiError as error:
-                if isinstance(error, DivergenceError):
-                    self._keep_unconfirmed(found)
-                if self.job.plan.fails(found.violation) and self._goes_on_after(error):
-                    why = f"the run with seed {found.seed} could not be repeated"
-                    self._unconfirmed.setdefault(found.violation.fingerprint, why)
-                    self.skipped += 1
-                    text = f"seed {found.seed}: {error.what}"
-                    self._listener(Notice(text, "odd", is_warning=True, data={"seed": found.seed}))
-                elif self.job.plan.fails(found.violation):
-                    self.errors.append(error)
-                    yield from self._emit(FindingNotSaved(self.job, found, error))
-                else:  # what is merely possible must not turn a passing search into an error
-                    advisories.append(Advisory(found))
-                    self.skipped += 1
-                    yield from self._emit(AdvisoryReported(self.job, Advisory(found), None))
+                yield from self._note_unrecorded(found, error, advisories)
         for run in saved:
             if self._postpone(run):
                 advisories.append(Advisory(run.found))
             elif not self._defer(run):
                 yield from self._report(run, advisories, began)
                 began = time.monotonic()
+
+    def _note_unrecorded(
+        self, found: FoundRun, error: DemiError, advisories: list[Advisory]
+    ) -> Generator[HuntEvent]:
+        """Account for a violating run that an error has kept from becoming a finding."""
+        if isinstance(error, DivergenceError):
+            self._keep_unconfirmed(found)
+        if not self.job.plan.fails(found.violation):
+            # What is merely possible must not turn a passing search into an error.
+            advisories.append(Advisory(found))
+            self.skipped += 1
+            yield from self._emit(AdvisoryReported(self.job, Advisory(found), None))
+        elif isinstance(error, OutOfTime):
+            self._unrecorded.add(UnjudgedRun(found.seed, error.what, error.remedy))
+            self.skipped += 1
+        elif self._goes_on_after(error):
+            why = f"the run with seed {found.seed} could not be repeated"
+            self._unconfirmed.setdefault(found.violation.fingerprint, why)
+            self.skipped += 1
+            text = f"seed {found.seed}: {error.what}"
+            self._listener(Notice(text, "odd", is_warning=True, data={"seed": found.seed}))
+        else:
+            self.errors.append(error)
+            yield from self._emit(FindingNotSaved(self.job, found, error))
 
     def _keep_unconfirmed(self, found: FoundRun) -> None:
         """Save a run that has not failed in the same way again."""
@@ -370,6 +383,7 @@ class FindingCollector:
         record = replace(
             record,
             unconfirmed=self._unconfirmed | record.unconfirmed,
+            unjudged=self._unrecorded | record.unjudged,
             excused_failures=self._excused | record.excused_failures,
         )
         return replace(result, activity=record)
@@ -469,6 +483,7 @@ class FindingCollector:
         )
         is_minimized = minimize and self.job.minimize and not self._already_minimal
         record = partial(draft_found, is_minimized=is_minimized) if has_draft else record_found
+        self._require_time(found, trace or found.trace)
         try:
             if found.trace is None:
                 self._listener(ViolationSeen(found))
@@ -479,6 +494,7 @@ class FindingCollector:
                 has_draft = trace is None
             trace = trace or record(subject, plan, found)
         except KeyboardInterrupt:
+            self._require_time(found, trace)
             if trace is None and self.interrupted:
                 raise
             self.interrupted = True
@@ -499,6 +515,15 @@ class FindingCollector:
         except KeyboardInterrupt:  # Saving twice does no harm.
             self.interrupted = True
             return self._save(trace), trace
+
+    def _require_time(self, found: FoundRun, trace: Trace | None) -> None:
+        """Raise OutOfTime if the time limit leaves none to record a run that has no trace yet."""
+        if not is_overdue():
+            return
+        self.interrupted = True
+        if trace is None:
+            what = f"it showed {found.violation.fingerprint}, but the time ran out before it was recorded"
+            raise OutOfTime(what, remedy="repeat that run, or raise --max-time")
 
     def _retry_with_crashes(self, trace: Trace) -> Trace | None:
         if self.job.plan.strategy != EPISODES or self.interrupted:

@@ -35,6 +35,7 @@ from demi.engine.loading.loader import LoadedTarget
 from demi.engine.loading.project import Project
 from demi.engine.loading.settings import Settings
 from demi.engine.prepare import PreparedHunt, worker_count
+from demi.engine.time_limit import OutOfTime, is_overdue, seconds_left
 from demi.faults.clusters.points import find_point
 from demi.fuzzer.plan import FuzzPlan
 from demi.fuzzer.run import ends_process
@@ -142,12 +143,10 @@ def process_violation(
     trace: Trace,
     minimize: bool,
     triage: Triage | None = None,
-    deadline: float = inf,
 ) -> MinimizedViolation:
     """Minimize a saved trace if asked to, match it with the stored findings, and explain it.
 
     An error of the minimizer is returned in the result, so that the original is still reported.
-    `deadline` is the `time.monotonic()` at which the search has to end.
     """
     finding = MinimizedViolation(path, trace, path, trace)
     already_minimal = driver_for(prepared.loaded.target).minimizes_findings
@@ -156,11 +155,10 @@ def process_violation(
     violation = finding.violation
     seed = trace.header.seed
     seconds = prepared.settings.max_time
-    if minimize and deadline < inf:
-        from demi.minimizer.driver import FINAL_RUNS
-
-        seconds = deadline - time.monotonic()
-        if not (minimize := seconds > FINAL_RUNS * estimate_cold_seconds(prepared.subject.world)):
+    if minimize and seconds_left() < inf:
+        seconds = min(seconds or inf, seconds_left())
+        # The minimizer begins with a replay.
+        if not (minimize := seconds > estimate_cold_seconds(prepared.subject.world)):
             listener(Notice(f"--max-time is used up, so {path} is left to demi minimize"))
     other_bugs: Sequence[RunCode] = ()
     may_be_known = False
@@ -192,12 +190,7 @@ def process_violation(
     retry = not already_minimal and finding.violation.severity.fails()
     is_minimal = is_final and not finding.interrupted and _has_minimal_faults(finding)
     code = original_code = None
-    if (
-        is_minimal
-        and trace.header.strategy == EPISODES
-        and not in_memory
-        and time.monotonic() < deadline
-    ):
+    if is_minimal and trace.header.strategy == EPISODES and not in_memory and seconds_left() > 0:
         finding, code, original_code = _compare_lines(prepared.subject, store, finding)
     if may_be_known and not is_minimal and finding.violation.severity.fails():
         return replace(finding, match=store.leave_provisional(seed), is_unsorted=True)
@@ -207,7 +200,7 @@ def process_violation(
     finding = replace(finding, match=match, is_known=store.ledger.is_known(identity))
     _keep_original(store, finding)
     finding = _store_original_apart(store, finding, original_code)
-    if in_memory or is_deadly or finding.error is not None or finding.interrupted:
+    if in_memory or is_deadly or finding.error is not None or finding.interrupted or is_overdue():
         return finding
     try:
         return replace(
@@ -367,7 +360,7 @@ def note_ran_code(prepared: PreparedHunt, store: HuntStore, finding: MinimizedVi
         return
     if not (is_cluster(subject) and subject.world.capabilities.exact):
         return
-    if find_point(trace.entries) or ends_process(trace.violation):
+    if find_point(trace.entries) or ends_process(trace.violation) or is_overdue():
         return
     from demi.engine.clusters.idle_code import with_ran_code  # It needs Linux.
     from demi.store.findings import replace_trace
@@ -386,7 +379,7 @@ def _minimize(
     other_bugs: Sequence[RunCode],
 ) -> MinimizedViolation:
     """Minimize a saved violation within the budget, and return it with the result or the error."""
-    from demi.engine.searching.minimize import OutOfTime, minimize_trace
+    from demi.engine.searching.minimize import minimize_trace
     from demi.minimizer.model import Budget
 
     settings = prepared.settings

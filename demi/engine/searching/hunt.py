@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Mapping
+from contextlib import AbstractContextManager
 from dataclasses import replace
 from functools import partial
 from math import inf
@@ -49,6 +50,7 @@ from demi.engine.searching.guarantee_table import (
     tabulate_guarantees,
 )
 from demi.engine.searching.search import HuntFinished, hunt
+from demi.engine.time_limit import TimeLimit, count_overtime_seconds, limiting_time
 from demi.engine.verdict import Decision, HuntVerdict, decide
 from demi.fuzzer.completion import lacks_invariant
 from demi.fuzzer.plan import covering_seed
@@ -129,12 +131,9 @@ def _run_hunt(prepared: PreparedHunt, listener: Listener, may_change_seeds: bool
                 if file != event.match.finding.trace:
                     remove(file)
 
-    # Other runs are minimized within moments, which is worth a small delay.
-    is_limited = settings.max_time and plan.strategy == EPISODES and not mode.in_memory
-    deadline = time.monotonic() + settings.max_time if is_limited else inf
     events = hunt(
         replace(make_job(prepared), may_change_seeds=may_change_seeds),
-        partial(process_violation, prepared, store, listener, triage=triage, deadline=deadline),
+        partial(process_violation, prepared, store, listener, triage=triage),
         save=(lambda trace: Path()) if mode.in_memory else partial(save_and_enter, prepared, store),
         save_unconfirmed=None if mode.in_memory else partial(save_violation, settings),
         triage=triage,
@@ -143,7 +142,11 @@ def _run_hunt(prepared: PreparedHunt, listener: Listener, may_change_seeds: bool
         before=before,
         listener=listener,
     )
-    finished = drain_events(events, handle)
+    with _limiting_time(prepared) as limit:
+        finished = drain_events(events, handle)
+    if limit.has_interrupted:
+        result = replace(finished.result, interrupted=False, timed_out=True)
+        finished = replace(finished, result=result)
     for text in store.ledger.baseline_advice():
         listener(Notice(text, is_warning=True))
     if finished.job.plan.profile.steady_clients is not None:
@@ -152,6 +155,16 @@ def _run_hunt(prepared: PreparedHunt, listener: Listener, may_change_seeds: bool
     if finished.errors:
         return finished
     return replace(finished, is_resumable=store.finish(finished.result, verdict_of(finished)))
+
+
+def _limiting_time(prepared: PreparedHunt) -> AbstractContextManager[TimeLimit]:
+    """Return the limit that the runs of a search share with its minimizations."""
+    # A library call minimizes without a limit, and must not send signals to its caller's process.
+    seconds = 0.0 if prepared.mode.in_memory else prepared.settings.max_time
+    if prepared.has_real_servers or not seconds:
+        return limiting_time(seconds)
+    # Other runs are recorded within moments, so the overtime is left for minimizing.
+    return limiting_time(seconds + count_overtime_seconds(seconds), interrupts=False)
 
 
 def _with_table(finished: HuntFinished) -> HuntFinished:

@@ -10,8 +10,6 @@ from __future__ import annotations
 
 import os
 import re
-import signal
-import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
@@ -36,6 +34,7 @@ from demi.engine.events import (
     ignore_event,
 )
 from demi.engine.loading.loader import LoadedTarget
+from demi.engine.time_limit import limiting_time
 from demi.fuzzer.clusters.wrong_reads import is_stale_read, with_name_of
 from demi.trace.codec import load, save, sibling_path, stem
 
@@ -50,80 +49,10 @@ if TYPE_CHECKING:
     from demi.scheduler.record import Taken
     from demi.trace.model import Trace
 
-GRACE_SECONDS = 1.0
-"""The time in which the minimizer can notice its budget by itself, before it is interrupted."""
-
 SETTINGS_SHARE = 0.25
 """The share of the time limit after which no further run with default settings begins."""
 
 ORACLE_LEVELS = ("lenient", "unexpected", "search")
-
-
-class OutOfTime(UsageError):
-    """The time limit passed before the trace had been replayed once."""
-
-
-@dataclass
-class Deadline:
-    """A running time limit."""
-
-    has_passed: bool = False
-    timer: threading.Timer | None = None
-    earliest_end: float = inf
-
-    def cancel(self) -> None:
-        """Remove the limit, so that the result can be recorded and verified."""
-        if self.timer is not None:
-            self.timer.cancel()
-
-    def bring_forward(self, end: float) -> None:
-        """Let a running limit pass at this `time.monotonic()`, unless an earlier one was given."""
-        if self.timer is not None and not self.has_passed and end < self.earliest_end:
-            self.timer.cancel()
-            self.earliest_end, seconds = end, max(end - time.monotonic(), 0.0)
-            self.timer = threading.Timer(seconds + GRACE_SECONDS, self.timer.function)
-            self.timer.daemon = True
-            self.timer.start()
-
-
-@contextmanager
-def deadline(seconds: float) -> Iterator[Deadline]:
-    """Interrupt the main thread as Ctrl-C does, shortly after `seconds`; 0 means never.
-
-    This also ends a step of the target that does not return. Raise OutOfTime if nothing inside the
-    block handles the interruption.
-    """
-    limit = Deadline()
-    if not seconds or threading.current_thread() is not threading.main_thread():
-        yield limit
-        return
-
-    def interrupt() -> None:
-        """Mark the deadline as passed, and send SIGINT to the main thread."""
-        limit.has_passed = True
-        signal.pthread_kill(main_thread, signal.SIGINT)
-
-    main_thread = threading.get_ident()
-    previous_handler = signal.getsignal(signal.SIGINT)
-    if previous_handler is signal.SIG_IGN:  # as in a process that a script has started with `&`
-        signal.signal(signal.SIGINT, signal.default_int_handler)
-    timer = limit.timer = threading.Timer(seconds + GRACE_SECONDS, interrupt)
-    timer.daemon = True
-    timer.start()
-    try:
-        yield limit
-    except KeyboardInterrupt:
-        if not limit.has_passed:
-            raise
-        raise OutOfTime(
-            f"one replay takes longer than {seconds:g} s",
-            where="--max-time",
-            remedy="raise the limit",
-        ) from None
-    finally:
-        limit.cancel()
-        if previous_handler is signal.SIG_IGN:
-            signal.signal(signal.SIGINT, previous_handler)
 
 
 class ResultFile:
@@ -287,7 +216,7 @@ def minimize_trace(
     from demi.minimizer.driver import (
         TESTING_STEPS,
         VERIFYING,
-        estimate_final_seconds,
+        has_costly_replays,
         link_to_original,
         minimize,
     )
@@ -302,7 +231,8 @@ def minimize_trace(
     is_varied = bool(file and subject.target.vary) and subject.world.capabilities.exact
     # Under other settings, the same symptom might be that of one of the other bugs.
     if is_varied and not (repeats or other_bugs) and is_cluster(subject):
-        trace = _with_default_settings(subject, original, budget, listener)
+        with limiting_time(budget.seconds):
+            trace = _with_default_settings(subject, original, budget, listener)
         budget = budget.without(time.monotonic() - began)
         if trace is not original:
             subject = subject.switch_to(trace.header.config)
@@ -332,20 +262,21 @@ def minimize_trace(
         candidates = resources.enter_context(ExitStack())
         candidates.enter_context(_running_candidates(subject, trace, may_recall=not repeats))
         # A library call, which has no file, must not send signals to its caller's process.
-        limit = candidates.enter_context(deadline(budget.seconds if file else 0.0))
+        limit = resources.enter_context(limiting_time(budget.seconds if file else 0.0))
+        is_repeated = bool(repeats or (file and not subject.world.capabilities.exact))
+        keeps_limit = has_costly_replays(subject.world) and not is_repeated
 
         def progress(stage: str, size: int, replays: int) -> None:
-            """Report the minimizer's progress, and let verification execute its runs without a limit."""
+            """Report the minimizer's progress, and lift the limit for a quick verification."""
             if stage == TESTING_STEPS and file is not None:
                 file.announce(listener, trace)
-                # Reading the servers' line tables can take long, and only the timer interrupts that.
-                limit.bring_forward(end - estimate_final_seconds(subject.world))
-            if stage == VERIFYING:
+            if stage == VERIFYING and not keeps_limit:
                 limit.cancel()
+            if stage == VERIFYING:
                 recall_runs(subject.world, False)
             listener(MinimizeProgress(stage, len(trace), size, replays))
 
-        if repeats or (file and not subject.world.capabilities.exact):
+        if is_repeated:
             report, rate = minimize_repeated(
                 subject,
                 trace,
@@ -374,13 +305,13 @@ def minimize_trace(
                 on_first_story=tell_first_story if file else None,
             )
         candidates.close()
-        if limit.has_passed and report.interrupted:  # by the timer, not by the user
-            report = replace(report, interrupted=False, exhausted=True)
         if file is None:
             return Minimization(replace(report, trace=link(report.trace)), Path(), rate)
-        if subject.world.capabilities.exact and not report.interrupted:
+        if subject.world.capabilities.exact and not (report.interrupted or limit.has_interrupted):
             report = replace(report, trace=link(report.trace))
             report = _complete(subject, trace, report, calibrator, listener)
+    if limit.has_interrupted and report.interrupted:  # by the timer, not by the user
+        report = replace(report, interrupted=False, exhausted=True)
     report = replace(report, trace=link(with_deciding_step(report.trace)))
     return Minimization(report, _write_result(file, report, listener), rate)
 

@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 from demi.core.clusters.guarantees import GuaranteeRow
 from demi.core.errors import DemiError
-from demi.core.exercise import ANY_PASS, CONTROL_RUN, Exercise
+from demi.core.exercise import ANY_PASS, CONTROL_RUN, STOPPED_BEFORE_CONTROL
 from demi.core.invariant import worst_first
 from demi.engine.drivers import driver_for
 from demi.engine.events import (
@@ -37,6 +37,7 @@ from demi.engine.prepare import HuntJob
 from demi.engine.searching.assumptions import AssumptionWatch
 from demi.engine.searching.collector import FindingCollector, Minimize
 from demi.engine.searching.settling import SETTLING_NOTICE, let_settle, watch_for_faultless_failure
+from demi.engine.time_limit import MIN_SECONDS, count_closing_seconds, is_overdue
 from demi.fuzzer.completion import complete_record
 from demi.fuzzer.open_end import OpenEnd
 from demi.fuzzer.plan import counts
@@ -59,9 +60,6 @@ if TYPE_CHECKING:
 
 MAX_KNOWN_FINDINGS = 20
 """Without a time limit, a search skips at most this many known findings: each must be minimized."""
-
-MIN_SECONDS = 0.001
-"""Stands for a time limit that has run out, since 0 means that there is none."""
 
 
 class HuntMemory(Protocol):
@@ -232,30 +230,34 @@ def _complete_evidence(
     """
     # A search that goes on after its failures also says which guarantees have held, and that needs evidence.
     claims_held = bool(result.activity.guarantees_held) and (job.plan.each or not result.found)
-    if collector.errors or ((result.found or collector.interrupted) and not claims_held):
+    has_ctrl_c = collector.interrupted and not is_overdue()
+    if collector.errors or ((result.found or has_ctrl_c) and not claims_held):
         return result, False
     record = result.activity
     if result.found:
         record = replace(record, reached={*record.reached, ANY_PASS})
     control = result.control
-    is_complete = True
     if job.plan.profile.steady_clients is not None:
         from demi.fuzzer.clusters.control import is_control_outdated, needs_control
 
         if control is not None and is_control_outdated(control, record):
             control = None
         lacks_control = control is None and needs_control(job.subject, job.plan.profile, record)
-        if lacks_control and collector.interrupted:
-            return result, False
-        if lacks_control and result.timed_out:
-            control = Exercise(unchecked={CONTROL_RUN: "the time ran out"})
-            is_complete = False
+        if lacks_control and (collector.interrupted or result.timed_out):
+            return _without_control(result), False
     try:
         record = complete_record(job.subject, job.plan, record, control)
     except KeyboardInterrupt:
         collector.interrupted = True
-        return result, False
-    return replace(result, activity=record), is_complete
+        return _without_control(result), False
+    return replace(result, activity=record), True
+
+
+def _without_control(result: HuntResult) -> HuntResult:
+    """Return the result of runs that have been stopped before their evidence was complete."""
+    record = result.activity
+    unchecked = {**record.unchecked, CONTROL_RUN: STOPPED_BEFORE_CONTROL}
+    return replace(result, activity=replace(record, unchecked=unchecked))
 
 
 def _make_share(job: HuntJob) -> Share | None:
@@ -322,12 +324,17 @@ def _make_runs(
             state = collector.add_to_record(state)
         memory.save_checkpoint(state)
 
+    # Without a stream, the findings of a search that goes on are minimized only after its runs.
+    minimizes_later = job.minimize and not (
+        job.inline or driver_for(subject.target).minimizes_findings
+    )
     runs = search(
         lambda: Subject(subject.target, dict(subject.config)),
         job.plan,
         runs=job.runs,
         pause=pause,
         seconds=seconds,
+        closing_seconds=count_closing_seconds(seconds) if minimizes_later else 0.0,
         keep=job.keep,
         workers=job.workers,
         inline=job.inline,

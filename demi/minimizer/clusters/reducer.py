@@ -13,7 +13,6 @@ from functools import partial
 from itertools import pairwise
 from math import inf
 
-from demi.core.branching import estimate_cold_seconds
 from demi.core.clusters.client_lines import SECOND, is_read_only, server_of
 from demi.core.clusters.evidence import MISSING, REVIVED
 from demi.core.clusters.operations import list_scalars
@@ -54,8 +53,6 @@ from demi.scheduler.strategies.long_faults import find_long_faults
 MAX_WAIT_CUTS = 12
 """The longest wait of a list is shortened at most so often. Each cut takes a fifth off, so twelve of them
 leave less than a tenth."""
-ADOPTION_RUNS = 3
-"""The runs that check a reduced list: without faults, with reading clients, and with the full wait."""
 SHORT_STORY_FAULTS = 6
 SHORT_STORY_OPERATIONS = 20
 """A list with no more of both fits on a screen, and is told while the rest of its steps are tried."""
@@ -146,7 +143,6 @@ class Reducer:
         self._has_moved_end = False
         self._has_idled = False
         self._has_checked_short = False
-        self._run_seconds = estimate_cold_seconds(problem.subject.world)
         operations = clients.operations if clients else ()
         self._can_only_read = any(is_read_only(name) for name, _ in operations)
         evidence = problem.best.violation.detail.evidence
@@ -164,8 +160,8 @@ class Reducer:
             problem.known.operations = self._result
         try:
             run = self._find_confirmed()
-        except BudgetSpent, KeyboardInterrupt:
-            if candidates.accepted and self._has_time_to_adopt():
+        except BudgetSpent:
+            if candidates.accepted:  # `Problem.evaluate` has kept some time for this.
                 with problem.without_budget():
                     self._adopt_if_sound()
             raise
@@ -195,8 +191,6 @@ class Reducer:
             # The first failing list may have taken all steps of its search, and be as long as the run.
             with candidates.limiting_steps():
                 self._shrink(shrinker)
-            if not self._has_time_to_adopt():
-                raise BudgetSpent
             with self._problem.without_budget():
                 if stricter := self._find_stricter_source():
                     self._source = stricter
@@ -400,10 +394,6 @@ class Reducer:
                 candidates.fails(self._best.with_backlog_by_age([position]))
 
     # ---- the result
-
-    def _has_time_to_adopt(self) -> bool:
-        needed = ADOPTION_RUNS * self._run_seconds
-        return self._problem.elapsed() + needed <= self._problem.seconds_limit
 
     def _find_stricter_source(self) -> StepList | None:
         """Check the best list under stricter rules, and return the source with any rule that it breaks.

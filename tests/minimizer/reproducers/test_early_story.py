@@ -56,7 +56,7 @@ def test_the_story_precedes_the_lead_and_the_variations_on_any_number_of_cores(m
     assert parallel.trace.footer.extra[VARIATIONS] == result.trace.footer.extra[VARIATIONS]
 
 
-@pytest.mark.parametrize("stages", [("steps",), ("steps", "verify"), ("variations",)], ids="+".join)
+@pytest.mark.parametrize("stages", [("steps",), ("verify",), ("variations",)], ids="+".join)
 def test_an_interruption_keeps_the_story(minimize, stages):
     stories, left = [], [*stages]
 
@@ -71,7 +71,7 @@ def test_an_interruption_keeps_the_story(minimize, stages):
     assert done.report.interrupted and done.report.is_reduced and not left
     assert list_ids(load(done.path)) == list_ids(stories[0])
     assert describe_needs(done.report.trace).startswith("one crash; no operation besides ")
-    assert bool(done.report.verified) == ("verify" not in stages)
+    assert bool(done.report.verified) == ("steps" not in stages)
 
 
 def test_a_spent_budget_gives_the_best_result_and_does_not_call_it_minimal(minimize, found):

@@ -1,9 +1,6 @@
 """What saves time changes no verdict: short waits, shared starts and the time limit."""
 
-import signal
-import time
 from dataclasses import replace
-from functools import partial
 from math import inf
 
 import pytest
@@ -14,16 +11,11 @@ from demi.engine.clusters.calibration import calibrate
 from demi.engine.clusters.cluster_recheck import recheck_cluster
 from demi.engine.loading.project import Project
 from demi.engine.rechecking.recheck_request import RecheckRequest
-from demi.engine.searching.minimize import minimize_trace
 from demi.faults import kinds
 from demi.fuzzer import warm_up
 from demi.fuzzer.clusters import recheck_runs
 from demi.fuzzer.clusters.control import weigh_chosen_runs
-from demi.history.clusters.operations_result import operations_result_of
-from demi.minimizer import driver
-from demi.minimizer.clusters import list_pass, reducer
 from demi.minimizer.clusters.candidate import CandidateRun, CandidateSettings
-from demi.minimizer.model import Budget
 from demi.scheduler.clusters.instructions import Inject, Proceed, Recover
 from demi.scheduler.clusters.roles import describe_cluster
 from demi.scheduler.execute import Subject, execute
@@ -103,37 +95,3 @@ def test_the_runs_of_a_scenario_share_a_slow_start_and_still_differ(subject, mon
     records = [recheck_runs.run_scenario(subject, scenario, seed).record for seed in range(4, 12)]
     assert subject.world.cold_starts == 2
     assert len({digest for record in records for digest in record.passed}) > 4
-
-
-def test_the_minimizer_keeps_time_for_its_last_runs(subject, found, monkeypatch):
-    monkeypatch.setattr(driver, "estimate_cold_seconds", lambda _: 5000.0)
-    trace = load_result(found)
-    report = driver.minimize(subject, trace, budget=Budget(seconds=9000))
-    assert (report.exhausted, report.replays) == (True, 0)
-    assert report.trace.violation == trace.violation
-
-
-def test_a_list_is_not_adopted_without_the_time_to_check_it(subject, found, monkeypatch):
-    monkeypatch.setattr(reducer, "estimate_cold_seconds", lambda _: 5000.0)
-    trace = load_result(found)
-    report = driver.minimize(subject, trace, budget=Budget(seconds=9000), tests_all_steps=False)
-    assert report.exhausted
-    assert operations_result_of(report.trace).obstacle == list_pass.STOPPED
-    assert report.trace.violation.fingerprint == trace.violation.fingerprint
-
-
-def test_a_stalled_search_for_leads_leaves_the_time_for_the_last_runs(
-    subject, found, monkeypatch, tmp_path, request
-):
-    estimates = iter([0.0])
-    monkeypatch.setattr(driver, "estimate_final_seconds", lambda _: next(estimates, 9000.0))
-    monkeypatch.setattr(driver.StepTester, "test", lambda *_: time.sleep(120))
-    # The limit comes as SIGINT, which conftest.py swallows if the tests were started with `&`.
-    request.addfinalizer(
-        partial(signal.signal, signal.SIGINT, signal.signal(signal.SIGINT, signal.SIG_IGN))
-    )
-    report = minimize_trace(
-        subject, load_result(found), tmp_path / "a.jsonl", Budget(seconds=9000)
-    ).report
-    assert (report.exhausted, report.interrupted) == (True, False)
-    assert report.verified
