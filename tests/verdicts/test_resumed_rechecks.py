@@ -104,9 +104,10 @@ def test_five_interruptions_change_neither_the_runs_nor_the_verdict(project, mon
 
 def test_only_the_sound_progress_of_the_same_program_counts(project, monkeypatch):
     def make_one_more_run():
-        result = recheck("progress", lambda so_far: False)
-        assert result.has_timed_out
-        return result.runs, result.discarded.rpartition("since ")[2]
+        # The first check keeps its limit, so only the second adds a run.
+        first, second = (recheck("progress", lambda so_far: False) for _ in range(2))
+        assert first.has_timed_out and second.has_timed_out
+        return second.runs, first.discarded.rpartition("since ")[2]
 
     def flip_a_bit():
         data = bytearray(Path("progress").read_bytes())
