@@ -282,7 +282,9 @@ def test_the_marked_statements_are_those_that_pyelftools_reads(c, options):
 def test_leads_break_where_gdb_does_in_go(go):
     elf = ElfFile(str(go.folder / "tally"))
     table = line_table(elf)
-    lines = table.find_lines(table.spans()["main.(*tally).add"][0], list_statements(elf))
+    lines = table.find_lines(
+        table.list_own_ranges(table.spans()["main.(*tally).add"][0]), list_statements(elf)
+    )
     for line in 20, 22:  # Their lowest addresses reload a register on a slow path.
         words = ["gdb", "-nx", "-batch", "-ex", f"break tally.go:{line}", "tally"]
         said = subprocess.run(words, cwd=go.folder, capture_output=True, text=True, check=True)

@@ -6,7 +6,7 @@ import re
 import struct
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
-from functools import cached_property
+from functools import cache, cached_property
 
 from demi.core.locations import CodePoint, FunctionShapes, Landmark, LineQuery
 from demi.interpose.processes.coverage.compiled import CompiledTraps, MachineCode, measure_functions
@@ -35,6 +35,7 @@ _GOROUTINE = struct.Struct("<2Q56xQ16x2Q")
 MAX_GOROUTINES = 100_000
 
 
+@cache
 def is_own_function(name: str) -> bool:
     """Return whether a function is neither in the standard library nor in a common utility."""
     return not (_STANDARD.match(name) or _UTILITIES.match(name))
@@ -68,12 +69,23 @@ class _GoCode(MachineCode):
             and go_abi.find_grow_path(code.read(self.spans[first.function][0], 32)) is not None
         }
         statements = list_statements(elf)
-        lines = {
-            address: CodePoint(first.path, line, name, self._landmarks.get(first.path))
-            for name, first in self._functions.items()
-            for address, line in table.find_lines(self.spans[name][0], statements).items()
-            if line != first.line  # That has the prologue, which the fault `stall` uses.
-        }
+        lines: dict[int, CodePoint] = {}
+        for name, first in self._functions.items():
+            entry = self.spans[name][0]
+            for call, ranges in table.group_ranges(entry).items():
+                function = first
+                if call >= 0:
+                    inlined = table.name_inlined(entry, call)
+                    if not (inlined and is_own_function(inlined)):
+                        continue
+                    function = table.list_frames(ranges[0][0])[0]
+                path = function.path
+                for address, line in table.find_lines(ranges, statements).items():
+                    # The first line has the prologue, which the fault `stall` uses.
+                    if is_own_file(path) and (call >= 0 or line != first.line):
+                        lines[address] = CodePoint(
+                            path, line, function.function, self._landmarks.get(path)
+                        )
         super().__init__(elf, lines)
 
     @cached_property
@@ -87,7 +99,8 @@ class _GoCode(MachineCode):
             starts.pop(first.line, None)
             own = (line for line, address in starts.items() if self.may_trap(address))
             lines += (CodePoint(first.path, line, name) for line in own)
-        return measure_functions(lines)
+        only_inlined = measure_functions(self.lines.values())
+        return only_inlined | measure_functions(lines)
 
     def name_callers(self, addresses: Iterable[int], load_bias: int) -> Iterator[CodePoint]:
         """Yield the lines of the return addresses that are in the program's own functions."""
@@ -95,8 +108,9 @@ class _GoCode(MachineCode):
             point = self._table.point_at(address - 1 - load_bias)
             if point is None or point.function == "runtime.mcall":
                 return
-            if point.function in self._functions:
-                yield CodePoint(*point[:3], self._landmarks.get(point.path))
+            for frame in self._table.list_frames(address - 1 - load_bias):
+                if is_own_function(frame.function) and is_own_file(frame.path):
+                    yield CodePoint(*frame[:3], self._landmarks.get(frame.path))
 
 
 _programs: dict[tuple[int, int], _GoCode] = {}
@@ -114,7 +128,10 @@ class GoTraps(CompiledTraps):
 
     def read_stack(self, thread: Thread, site: int | None = None) -> Stack:
         callers = self._program.name_callers(return_addresses(thread), self._bias)
-        return (*callers,) if site is None else (self.sites[site], *callers)
+        if site is None:
+            return (*callers,)
+        inliners = [*self._program.name_callers([site + 1], self._bias)][1:]
+        return self.sites[site], *inliners, *callers
 
     def read_signalled_stack(self, thread: Thread) -> Stack:
         # A return address lies behind its instruction, so this one is made to look like one.

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
 
 from demi.core.errors import TargetError
 from demi.core.locations import CodePoint, Landmark, LineQuery
@@ -17,6 +18,8 @@ from demi.interpose.processes.holds.program_lines import (
     is_users_program,
 )
 from demi.interpose.processes.kernel.process import Process, Thread
+from demi.interpose.processes.languages.dwarf import reading_debug_information
+from demi.interpose.processes.languages.inlined_calls import InlinedCalls
 from demi.interpose.processes.languages.native_stack import (
     Module,
     NativeFrame,
@@ -52,6 +55,10 @@ class NativeCode(MachineCode):
                 self.table = table if table.sites else None
             except TargetError:
                 self.is_unreadable = True
+        self._inlined: InlinedCalls | None = None
+        if self.table is not None:
+            with suppress(TargetError), reading_debug_information(module.readable_path):
+                self._inlined = InlinedCalls(module.readable_path, self.table.is_own)
         self._landmarks: dict[str, Landmark] = {}
         for first in sorted(self.table.first_lines if self.table else ()):
             *scopes, name = first.function.split("::")
@@ -63,12 +70,24 @@ class NativeCode(MachineCode):
         super().__init__(elf, lines or self._functions)
 
     def _line_at(self, address: int) -> CodePoint | None:
-        point = self.table.point_at(address) if self.table else None
-        if not (self.table and point and self.table.is_own(point.path)):
-            return None
-        if CRATE_SOURCE.search(point.path) and _RUNTIME.match(point.function):
-            return None
-        return point._replace(landmark=self._landmarks.get(point.path))
+        return next(self._list_lines(address), None)
+
+    def _list_lines(self, address: int) -> Iterator[CodePoint]:
+        """Yield the own lines of an address: that of each inlined function, and that of their caller."""
+        outer = self.table.point_at(address) if self.table else None
+        if self.table is None or outer is None:
+            return
+        calls = self._inlined.list_at(address) if self._inlined else ()
+        places = (outer.path, outer.line), *((call.path, call.line) for call in calls)
+        functions = *(demangle(call.symbol) for call in calls), outer.function
+        for (path, line), function in zip(places, functions, strict=True):
+            is_of_runtime = CRATE_SOURCE.search(path) and _RUNTIME.match(function)
+            if self.table.is_own(path) and not is_of_runtime:
+                yield CodePoint(path, line, function, self._landmarks.get(path))
+
+    def list_frames(self, frame: NativeFrame) -> list[CodePoint]:
+        """Return what `name_frame` does, and then the functions into which that line was inlined."""
+        return [*self._list_lines(frame.address)] or [*filter(None, [self.name_frame(frame)])]
 
     def name_frame(self, frame: NativeFrame) -> CodePoint | None:
         """Return the line or function of a frame, if it is in the program's own code."""
@@ -132,5 +151,5 @@ class NativeTraps(CompiledTraps):
 
     def _unwind(self, thread: Thread, address: int) -> Stack:
         frames = unwind(thread, address, self._modules)
-        own = (self._own[one.module].name_frame(one) for one in frames if one.module in self._own)
-        return (*filter(None, own),)
+        own = (frame for frame in frames if frame.module in self._own)
+        return tuple(line for one in own for line in self._own[one.module].list_frames(one))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any
 
@@ -39,6 +39,31 @@ def open_dwarf(file: Any) -> Any:
     if names.isdisjoint((".debug_info", ".zdebug_info")):
         return None
     return elf.get_dwarf_info(relocate_dwarf_sections=False)
+
+
+def list_units(path: str, is_wanted: Callable[[str], bool]) -> Iterator[tuple[Any, str, Any]]:
+    """Yield each compilation unit with a wanted path, its folder and its line program."""
+    with open(path, "rb") as file:
+        dwarf = open_dwarf(file)
+    for unit in dwarf.iter_CUs() if dwarf else ():
+        attributes = unit.get_top_DIE().attributes
+        folder, name = (
+            os.fsdecode(attributes[key].value) if key in attributes else ""
+            for key in ("DW_AT_comp_dir", "DW_AT_name")
+        )
+        if program := is_wanted(os.path.join(folder, name)) and dwarf.line_program_for_CU(unit):
+            yield unit, folder, program
+
+
+def list_source_files(program: Any, folder: str) -> list[str]:
+    """Return the paths of a line program's files, by their numbers."""
+    # Before version 5, folders and files are numbered from 1.
+    before = [] if program["version"] >= 5 else [""]
+    folders = [*before, *map(os.fsdecode, program["include_directory"])]
+    return before + [
+        os.path.normpath(os.path.join(folder, folders[one.dir_index], os.fsdecode(one.name)))
+        for one in program["file_entry"]
+    ]
 
 
 def read_go_offsets(path: str) -> dict[str, int]:

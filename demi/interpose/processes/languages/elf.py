@@ -118,6 +118,13 @@ class ElfFile:
         """Return the bytes that a section takes in memory, or 0."""
         return next((section.size for section in self._find_sections(name)), 0)
 
+    def read_at(self, address: int, size: int) -> bytes:
+        """Return the bytes at a link-time address, or none if the file does not have them."""
+        for segment in self._segments:
+            if 0 <= (offset := address - segment.address) <= segment.size - size:
+                return self._image[segment.offset + offset : segment.offset + offset + size]
+        return b""
+
     def read_pointer(self, name: str, offset: int) -> int:
         """Return the link-time address that a section holds at an offset, or 0.
 

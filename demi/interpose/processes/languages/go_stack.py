@@ -11,6 +11,8 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import cached_property, lru_cache
+from itertools import islice
+from typing import NamedTuple
 
 from demi.core.locations import CodePoint
 from demi.interpose.processes.kernel.process import Mapping, Process, Thread
@@ -27,15 +29,35 @@ _TEXT_IN_MODULE = 176
 """Where the start of the code is stored: in the table's header, and since Go 1.26 in `runtime.moduledata`."""
 _SAFE = -1, -3, -4  # The last two mark sequences at whose start a goroutine can be preempted.
 _INLINE_TABLE = 2  # Among the tables that follow a record, this one marks inlined code.
+_INLINE_TREE = 3  # Among the data that follows those, this lists the inlined calls.
+_INLINED_CALL = {40: struct.Struct("<12x2i"), 44: struct.Struct("<4x2i4x")}
+"""By the size of a record: the name of an inlined function, and the offset of an instruction of its call."""
+_DATA_BASES_IN_MODULE = range(288, 384, 8)
+"""Each release moves the field `gofunc` of `runtime.moduledata`, at which that data begins."""
+_SAMPLED_CALLS = 50
+
+
+class _Record(NamedTuple):
+    """A function's address, and the offsets of its name and of its tables. Those that it lacks are 0."""
+
+    entry: int
+    name: int
+    files: int
+    lines: int
+    unit: int
+    inlined: int
+    tree: int
 
 
 class _LineTable:
     """The section `.gopclntab`, which maps addresses to functions, files and lines."""
 
-    def __init__(self, elf: ElfFile, data: bytes, text_start: int) -> None:
+    def __init__(self, elf: ElfFile, data: bytes, address: int, text_start: int) -> None:
         """Parse the section's bytes; `text_start` is the address at which the program's code begins."""
         self._elf = elf
         self._data = data
+        self._address = address
+        self._frames: dict[int, list[CodePoint]] = {}
         header = struct.unpack_from("<8Q", data, 8)
         count, _, _, self._names, self._units, self._files, self._values, self._functions = header
         self._text_start = text_start
@@ -133,35 +155,108 @@ class _LineTable:
                 begin = end
             yield entry, self._string(self._names + name), ranges
 
-    def list_own_ranges(self, entry: int) -> Iterator[tuple[int, int, int]]:
-        """Yield the addresses and line of each part of the function at an address, without inlined code."""
-        index = bisect_right(self._starts, entry - self._text_start) - 1
+    def list_own_ranges(self, entry: int) -> list[tuple[int, int, int]]:
+        """Return the addresses and line of each part of the function at an address, without inlined code."""
+        return self.group_ranges(entry).get(-1, [])
+
+    def _find_record(self, address: int) -> _Record:
+        index = bisect_right(self._starts, address - self._text_start) - 1
         position = self._functions + self._records[index]
-        *_, lines, tables = struct.unpack_from("<8I", self._data, position)
-        position += _RECORD_BYTES[self._data[:4]] + 4 * _INLINE_TABLE
-        has_table = tables > _INLINE_TABLE
-        inlined = self._ranges(has_table and struct.unpack_from("<I", self._data, position)[0])
+        start, name, _, _, _, files, lines, tables, unit = struct.unpack_from(
+            "<9I", self._data, position
+        )
+        position += _RECORD_BYTES[self._data[:4]]
+        offsets = struct.unpack_from(f"<{tables + self._data[position - 1]}I", self._data, position)
+        has_tree = tables > _INLINE_TABLE and len(offsets) > tables + _INLINE_TREE
+        inlined, tree = (
+            (offsets[_INLINE_TABLE], offsets[tables + _INLINE_TREE]) if has_tree else (0, 0)
+        )
+        return _Record(self._text_start + start, name, files, lines, unit, inlined, tree)
+
+    def group_ranges(self, entry: int) -> dict[int, list[tuple[int, int, int]]]:
+        """Return the addresses and line of each part of a function, by its inlined call, or else -1."""
+        record = self._find_record(entry)
+        inlined = self._ranges(record.inlined)
+        groups: dict[int, list[tuple[int, int, int]]] = {}
         begin = 0
         until = 0
         call = -1
-        for end, line in self._ranges(lines):
+        for end, line in self._ranges(record.lines):
             while until <= begin:
                 until, call = next(inlined, (end, -1))
-            if call < 0:
-                yield entry + begin, entry + end, line
+            groups.setdefault(call, []).append((entry + begin, entry + end, line))
             begin = end
+        return groups
 
-    def find_lines(self, entry: int, statements: Sequence[int] = ()) -> dict[int, int]:
-        """Return the line at each address where a breakpoint shows that a line of a function runs.
+    def _read_call(self, base: int, record: _Record, call: int) -> tuple[int, int]:
+        form = _INLINED_CALL[_RECORD_BYTES[self._data[:4]]]
+        data = self._elf.read_at(base + record.tree + call * form.size, form.size)
+        return form.unpack(data) if data else (0, 0)
+
+    @cached_property
+    def _data_base(self) -> int:
+        """The address at which the trees of inlined calls make sense, or 0."""
+        section = ".go.module"
+        start = 0
+        if not self._elf.section_address(
+            section
+        ):  # Before Go 1.26, it begins with this table's address.
+            section = ".noptrdata"
+            start = self._elf.section(section).find(self._address.to_bytes(8, "little"))
+        records = (self._find_record(self._text_start + one) for one in self._starts[:-1])
+        samples = [*islice((one for one in records if one.inlined), _SAMPLED_CALLS)]
+        for field in _DATA_BASES_IN_MODULE if start >= 0 else ():
+            base = self._elf.read_pointer(section, start + field)
+            names = (self._read_call(base, record, 0)[0] for record in samples)
+            size = self._units - self._names
+            if all(0 < name < size and not self._data[self._names + name - 1] for name in names):
+                return base
+        return 0
+
+    def name_inlined(self, entry: int, call: int) -> str:
+        """Return the function that is inlined by one of a function's calls, or "" if that is unknown."""
+        name, _ = self._read_call(self._data_base, self._find_record(entry), call)
+        return self._string(self._names + name) if self._data_base else ""
+
+    def list_frames(self, address: int) -> list[CodePoint]:
+        """Return the line of an address in each inlined function, and then in the one that has them."""
+        if address not in self._frames:
+            point = self.point_at(address)
+            frames = [*self._decode_frames(address)] if point and self._data_base else [point]
+            self._frames[address] = [*filter(None, frames)]
+        return self._frames[address]
+
+    def _decode_frames(self, address: int) -> Iterator[CodePoint]:
+        record = self._find_record(address)
+        offset = address - record.entry
+        for _ in range(FRAMES_MAX):
+            call = self._value(record.inlined, offset)
+            name, caller = (
+                self._read_call(self._data_base, record, call) if call >= 0 else (record.name, 0)
+            )
+            index = record.unit + self._value(record.files, offset)
+            (file,) = struct.unpack_from("<I", self._data, self._units + 4 * index)
+            line = self._value(record.lines, offset)
+            yield CodePoint(
+                self._string(self._files + file), line, self._string(self._names + name)
+            )
+            if call < 0:
+                return
+            offset = caller
+
+    def find_lines(
+        self, ranges: Iterable[tuple[int, int, int]], statements: Sequence[int] = ()
+    ) -> dict[int, int]:
+        """Return the line at each address where a breakpoint shows that a line of some ranges runs.
 
         The compiler scatters a line, and its lowest address may only reload a register on another branch.
         Like gdb, this takes the first of the sorted `statements` that DWARF marks in each line. Without
         them, it takes all of `guess_statements`.
         """
         if not statements:
-            return self.guess_statements(self.list_own_ranges(entry))
+            return self.guess_statements(ranges)
         found: dict[int, int] = {}
-        for begin, end, line in self.list_own_ranges(entry):
+        for begin, end, line in ranges:
             index = bisect_left(statements, begin)
             if index < len(statements) and statements[index] < end:
                 found.setdefault(line, statements[index])
@@ -187,7 +282,7 @@ class _LineTable:
     def find_addresses(self, file: str, line: int) -> list[int]:
         """Return where the parts of a line begin, in the source file whose path ends in `file`."""
         functions = self.functions_in(lambda path: f"/{path}".endswith(f"/{file}"))
-        lines = (self.find_lines(entry) for entry, *_ in functions)
+        lines = (self.find_lines(self.list_own_ranges(entry)) for entry, *_ in functions)
         return sorted(address for own in lines for address in own if own[address] == line)
 
     def _string(self, start: int) -> str:
@@ -233,7 +328,7 @@ def line_table(elf: ElfFile) -> _LineTable | None:
     start = elf.read_pointer(name, _TEXT_IN_HEADER) or elf.read_pointer(
         ".go.module", _TEXT_IN_MODULE
     )
-    return _LineTable(elf, data, start) if start else None
+    return _LineTable(elf, data, elf.section_address(name), start) if start else None
 
 
 def go_functions(elf: ElfFile) -> dict[str, tuple[int, int]]:
