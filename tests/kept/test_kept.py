@@ -48,9 +48,11 @@ ACCEPTED = {
         for name in ("started", "since", "scope", "shared_start", "beyond", "is_recorded")
     ),
     "demi.plugins.Problem.return_to_confirmed is gone",
+    "demi replay --inexact-times is gone",
 }
 """No manual has shown any of these. Three fields only selected the rules of old traces, and no program gives
-the later ones by their position. The method undid an unconfirmed best run, and there are none."""
+the later ones by their position. The method undid an unconfirmed best run, and there are none. The hidden
+option served only `demi again`."""
 
 
 def program(folder: Path, name: str) -> Any:
