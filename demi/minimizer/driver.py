@@ -78,6 +78,7 @@ class Report:
             recorded.
         has_slow_recovery: A candidate has shown the damage for a while, and then recovered.
         is_reduced: The trace has been passed to `on_story`, so an interruption has cost it no reduction.
+        worker_error: Why the workers were given up, if so.
     """
 
     trace: Trace
@@ -94,6 +95,7 @@ class Report:
     unread: int = 0
     has_slow_recovery: bool = False
     is_reduced: bool = False
+    worker_error: str = ""
 
 
 Keep = Callable[[Trace], None]
@@ -196,6 +198,7 @@ def minimize(
             max(0, recorded_step - first.violation.step),
             problem.has_slow_recovery,
             is_reduced=story is not None,
+            worker_error=problem.worker_error,
         )
 
     try:

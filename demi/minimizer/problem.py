@@ -91,6 +91,7 @@ class Problem:
         prove: The step limit of the final search; 0 for the default.
         reached: The number of replays after which the best run was found.
         refusals: How many candidates the target could not run. `refusal` is the last reason.
+        worker_error: The error because of which this process makes all further replays, or "".
         levels: Further oracles, tried in order when lenient replay finds no violation (`oracles.py`).
         accepted: How many candidates each oracle level has accepted.
         keep: A function that receives every better run.
@@ -132,6 +133,7 @@ class Problem:
         self.reached = 0
         self.refusals = self._refused = 0
         self.refusal = ""
+        self.worker_error = ""
         self.stage = ""
         self._spending = Spending(budget)
         self._answers = CandidateCache()

@@ -95,7 +95,9 @@ class Replayers:
                 self._hand_out(TICK_SECONDS)
             self._handed.popleft()
             found = self._answers.pop(number)
-        except UNSENT:  # or an error that belongs to a later question, where it is raised again
+        except UNSENT as error:
+            # An error of the target is raised again, once this process makes that replay.
+            self._problem.worker_error = f"{type(error).__name__}: {error}"
             self.close()
             self._count = 0
             return None
@@ -154,6 +156,10 @@ class Replayers:
 def _question(strategy: Lenient) -> ReplayQuestion | None:
     """Describe a strategy for a worker, or return None if its fields do not determine its replay."""
     if not vars(type(strategy)).get("alone"):
+        return None
+    if hasattr(
+        strategy, "session"
+    ):  # It has run here, while the workers were busy or not yet wanted.
         return None
     fields = dict(vars(strategy))
     return ReplayQuestion(type(strategy), fields, fields.pop(MASK) is not None)

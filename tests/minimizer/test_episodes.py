@@ -99,6 +99,7 @@ def test_workers_do_not_change_the_result(silent, tmp_path, monkeypatch):
         found = answer(pool, strategy)
         if found is not None:
             stages.add(pool._problem.stage)
+        assert not pool._problem.worker_error
         return found
 
     monkeypatch.setattr(replayers.Replayers, "answer", note_answer)

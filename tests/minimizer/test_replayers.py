@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pickle
 from pathlib import Path
 from typing import Any
 
@@ -12,6 +13,7 @@ from demi.core.target import configure
 from demi.fuzzer.plan import FuzzPlan
 from demi.fuzzer.record import record_run
 from demi.minimizer import replayers
+from demi.minimizer.clusters.candidate import CandidateRun
 from demi.minimizer.driver import minimize
 from demi.minimizer.model import ReplayAnswer
 from demi.minimizer.replayers import Replayers, ReplayQuestion
@@ -45,7 +47,14 @@ def outcome(pipeline: str, workers: int) -> tuple[Any, ...]:
     subject = Subject(RAFT, dict(trace.header.config))
     report = minimize(subject, trace, pipeline=pipeline, workers=workers)
     stages = [(one.name, one.before, one.after, one.replays) for one in report.stages]
-    return digest(report.trace), report.replays, report.reached, stages, report.accepted
+    return (
+        digest(report.trace),
+        report.replays,
+        report.reached,
+        stages,
+        report.accepted,
+        report.worker_error,
+    )
 
 
 @pytest.mark.slow
@@ -65,7 +74,8 @@ def test_what_cannot_be_sent_is_replayed_here(
     alone = outcome("default", 1)
     question = ReplayQuestion(Lenient, {"_plan": lambda: None}, masked=False)
     monkeypatch.setattr(replayers, "_question", lambda strategy: question)
-    assert outcome("default", 2) == alone
+    *results, error = outcome("default", 2)
+    assert (*results, "") == alone and "lambda" in error
     assert elsewhere and not any(elsewhere)
 
 
@@ -86,3 +96,10 @@ def test_programs_are_minimized_alike_and_none_is_left_running(elsewhere: list[b
     assert (alone.replays, alone.accepted) == (two.replays, two.accepted)
     assert any(elsewhere)
     assert set(psutil.Process().children(recursive=True)) <= before
+
+
+def test_a_candidate_that_has_run_here_is_not_handed_out() -> None:
+    candidate = CandidateRun([], None)
+    assert pickle.dumps(replayers._question(candidate))
+    candidate.session = lambda: "cannot be sent"
+    assert replayers._question(candidate) is None

@@ -305,6 +305,9 @@ def minimize_trace(
                 on_first_story=tell_first_story if file else None,
             )
         candidates.close()
+        if report.worker_error:
+            text = f"the minimizer went on without its workers, after {report.worker_error}"
+            listener(Notice(text, is_warning=True))
         if file is None:
             return Minimization(replace(report, trace=link(report.trace)), Path(), rate)
         if subject.world.capabilities.exact and not (report.interrupted or limit.has_interrupted):
