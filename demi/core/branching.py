@@ -99,6 +99,12 @@ def mark_branch_point(world: World) -> None:
         world.mark_branch_point()
 
 
+def expect_repeats(world: World, seed: int) -> None:
+    """Announce that later runs will begin like the next one, which has this seed."""
+    if supports(world, SupportsBranching):
+        world.expect_repeats(seed)
+
+
 def leave_shared_path(world: World) -> None:
     """Announce that no run will repeat the rest of this one, which a world then need not remember."""
     if supports(world, SupportsBranching) and hasattr(type(world), "leave_shared_path"):

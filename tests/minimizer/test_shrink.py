@@ -311,3 +311,18 @@ def test_only_an_original_chain_gets_plain_windows_and_those_around_its_last_mov
 
     assert {(120, True), (120, False), (40, True)} <= list_heads(has_failed=False)
     assert max(list_heads()) == (40, False)
+
+
+def test_the_removals_in_place_are_followed_only_up_to_the_first_other_edit():
+    run = make_list(make_pauses(3))
+    shorter = run.without(["pause 0"])
+    moved = shorter.shifted(0, 1.0)
+    edits = {
+        repr(run): Edit("first", shorter, is_in_place=True),
+        repr(shorter): Edit("move", moved),
+        repr(moved): Edit("second", moved.without(["pause 1"]), is_in_place=True),
+    }
+    shrinker = Shrinker(lambda candidates: 0)
+    shrinker.shrink(run, lambda steps: filter(None, [edits.get(repr(steps))]))
+    assert shrinker.follow_removals(run) == shorter
+    assert list_groups(shrinker.follow_removals(moved)) == ["pause 2"]

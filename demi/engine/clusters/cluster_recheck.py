@@ -397,6 +397,18 @@ class _Check:
         others = self._list_other_runs(originals)
         self._search_runs = len(seeds) + search.wanted
         result.planned = own.wanted + len(others) + self._search_runs
+        # `gone` needs all of these, so no worker has to wait for the slowest run of a series.
+        self._runner.announce(
+            chain(
+                own.peek(len(first)),
+                (planned for _, planned in seeds),
+                search.peek(EARLY_FRESH_RUNS),
+                own.peek(EARLY_PASSES),
+                (planned for _, planned in others),
+                own.peek(own.wanted),
+                search.peek(search.wanted),
+            )
+        )
         self._answer_early(own, len(first), seeds, search)
         self._collect(own, EARLY_PASSES)
         self._make_other_runs(others)
@@ -433,8 +445,6 @@ class _Check:
         search: _Series,
     ) -> None:
         result = self.result
-        seed_runs = (planned for _, planned in seeds)
-        self._runner.announce([*own.peek(variations), *seed_runs, *search.peek(EARLY_FRESH_RUNS)])
         self._collect(own, variations)
         failed = self._list_failed_variations()
         fixed = [

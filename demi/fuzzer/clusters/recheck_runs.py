@@ -7,7 +7,7 @@ from dataclasses import replace
 from itertools import count
 from typing import NamedTuple
 
-from demi.core.branching import AFTER_BOOT, SharedStart, share_start
+from demi.core.branching import AFTER_BOOT, SharedStart, expect_repeats, share_start
 from demi.core.clusters.client_lines import GENERATED
 from demi.core.clusters.triggers import After
 from demi.core.errors import DemiError
@@ -215,6 +215,9 @@ def _run_variation(
     patience = recovery_patience(session)
     fixed = number((*profile.prefix, *profile.postfix))
     instructions = _open_run(subject, profile, start)
+    if not variation.number:  # The runs with other kinds of faults all begin like this one.
+        expect_repeats(subject.world, session.seed)
+        instructions.append(Branch())
     instructions += Branch(is_last=True), Until(After(steps.start.seconds - ROUNDING_SECONDS))
     instructions.append(FollowSteps(steps))
     if variation.is_patient:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from demi.core.events import External, Kind, parse_id
-from demi.core.invariant import FAILOVER
+from demi.core.invariant import FAILOVER, MISSING_ON_A_SERVER
 from demi.core.target import EPISODES, Profile
 from demi.faults.clusters.load import follows_list
 from demi.faults.recognize import is_disturbance, is_interrupt
@@ -21,6 +21,9 @@ EXTRA_STEPS = 3000
 """A candidate may take so many steps more than twice the original."""
 DAMAGE_SECONDS = 2.0
 """A candidate ends once a loss that waiting does not cure has lasted so long."""
+LAG_SECONDS = 4.0
+"""It ends after so long if only some servers lack a value, since those may still be catching up. If the full
+wait then shows that they do, the reduction is repeated without this shortcut."""
 MAX_VAIN_STEPS = 100_000
 """So many take about a minute. Removing faults one by one costs the square of a run's length, so a pass
 that would take more without any gain is given up."""
@@ -34,9 +37,14 @@ def is_too_long_to_test(run: ShorterRun) -> bool:
 def choose_hang_seconds(problem: Problem) -> float:
     """Return after how many virtual seconds the hang of the best run ends a candidate."""
     clients = profile_of(problem).steady_clients
-    is_lasting = clients and problem.best.violation.detail.kind in clients.final_keys
-    if is_lasting and not problem.has_slow_recovery:
+    kind = problem.best.violation.detail.kind
+    if clients is None or problem.has_slow_recovery:
+        return REACTION_SECONDS
+    if kind in clients.final_keys:
         return DAMAGE_SECONDS
+    compares_causes = bool(problem.other_bugs) or problem.is_same_failure is not None
+    if kind == MISSING_ON_A_SERVER and not compares_causes:
+        return LAG_SECONDS
     return REACTION_SECONDS  # That leaves enough of the hang for the comparison of causes.
 
 

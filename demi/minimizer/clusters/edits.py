@@ -71,7 +71,7 @@ def list_in_place(run: StepList, cited: Collection[str]) -> Edits:
 
 
 def list_all(run: StepList, cited: Collection[str]) -> Edits:
-    yield from list_in_place(run, cited)
+    yield from (edit._replace(is_in_place=True) for edit in list_in_place(run, cited))
     yield from _list_waits(run)
     yield from list_windows(run, cited, may_end_early=False)
     yield from _list_splices(run, cited)

@@ -135,6 +135,8 @@ class Reducer:
         self._refuted: list[StepList] = []
         """The failing lists of earlier rounds, from the longest to the shortest. A round is repeated under
         stricter rules if its result does not pass the full check, and these lists are its first guesses."""
+        self._unmoved: StepList | None = None
+        """The smallest failing list of the first round whose steps have kept their times."""
         self._damaging_count = 0
         """After so many injections of a chain, some server is known to lack the value at issue."""
         self._unlisted = problem.best
@@ -191,6 +193,7 @@ class Reducer:
             # The first failing list may have taken all steps of its search, and be as long as the run.
             with candidates.limiting_steps():
                 self._shrink(shrinker)
+            self._unmoved = self._unmoved or shrinker.follow_removals(candidates.accepted[0])
             with self._problem.without_budget():
                 if stricter := self._find_stricter_source():
                     self._source = stricter
@@ -485,15 +488,16 @@ class Reducer:
     def _adopt_unless_slid(self, run: ShorterRun) -> StepList:
         """Adopt and return the best list, unless it has lost faults by moving them and runs other code.
 
-        Its rival is the smallest failing list whose steps have kept their times. Finding that takes many
-        runs. If those are stopped, the best list stays the result.
+        Its rival is the smallest failing list whose steps have kept their times. Finding that takes
+        further runs. If those are stopped, the best list stays the result.
         """
         candidates = self._candidates
         best = self._best
         self._adopt(best, run)
         least = _count_listed_faults(best)
         kept = {step.group for step in best.steps}
-        rival = self._with_present_rules((self._refuted or candidates.accepted)[0])
+        assert self._unmoved is not None
+        rival = self._with_present_rules(self._unmoved)
         has_gained = least < min(_count_listed_faults(rival), MAX_READABLE_FAULTS)
         # Each move of a chain depends on those before it, so one can seldom be removed in place.
         # A failure that needs no fault hides all others anyway.

@@ -41,6 +41,7 @@ class Edit(NamedTuple):
         doubt: It is priced as if it had missed so often.
         rolls: The number of misses that doubles its price. It is high for an edit that needs much luck even
             if it is right, and below 1 for one whose first miss nearly refutes it.
+        is_in_place: It only takes steps away, and leaves the others at their times.
     """
 
     name: Hashable
@@ -48,6 +49,7 @@ class Edit(NamedTuple):
     is_proof: bool = False
     doubt: float = 0
     rolls: float = 1
+    is_in_place: bool = False
 
 
 Edits = Iterator[Edit]
@@ -111,6 +113,14 @@ class Shrinker:
         self._try_in_turn = try_in_turn
         self._misses = Counter[Hashable]()
         self._has_failed = False
+        self._removals: dict[str, StepList] = {}
+        """For the `repr` of a list, the failing one that an edit in place has made from it."""
+
+    def follow_removals(self, run: StepList) -> StepList:
+        """Return the smallest failing list that edits in place alone have made from one."""
+        while (smaller := self._removals.get(repr(run))) is not None:
+            run = smaller
+        return run
 
     def shrink(
         self, run: StepList, list_edits: Callable[[StepList], Edits], *, may_roll: bool = True
@@ -132,6 +142,8 @@ class Shrinker:
             self._misses.update(edit.name for edit in batch[:found])
             if found is not None:
                 self._has_failed = True
+                if batch[found].is_in_place:
+                    self._removals[repr(run)] = batch[found].steps
                 return batch[found].steps
         return None
 
@@ -158,6 +170,9 @@ class Shrinker:
                 del left[name]
                 continue
             # Without a roll, the run stays the same up to the edit, and so keeps its luck.
-            yield edit if is_first else edit._replace(steps=roll(edit.steps, misses[name]))
+            if is_first:
+                yield edit
+            else:
+                yield edit._replace(steps=roll(edit.steps, misses[name]), is_in_place=False)
             tried.add(name)
             misses[name] += 1

@@ -156,8 +156,6 @@ class StepRunner:
             if isinstance(step, RoleStep):
                 yield from self._assign_roles(step)
                 continue
-            if isinstance(step, InjectionStep):
-                yield Branch()
             if not (index and _is_same_fault(steps.steps[index - 1], step)):
                 yield from self._reach(step)
             self.taken.has_other_course = instruction.keeps_rounds and self._has_other_course()
@@ -316,7 +314,7 @@ class StepRunner:
             return (yield from self._inject(self._roles.rename(step.external)))
         has_happened = yield from self._inject(rename_nodes(step.external, self._roles.names))
         self._shift = self._executor.seconds - step.seconds - step.lasted
-        yield Branch()
+        yield Branch()  # Lists that differ only in their later steps need not write all this again.
         return has_happened
 
     def _aim_at_leader(self) -> None:
