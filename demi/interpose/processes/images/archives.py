@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import gzip
 import hashlib
-import io
 import json
 import os
 import platform
@@ -17,6 +16,7 @@ import shutil
 import tarfile
 import zlib
 from collections.abc import Iterator, Sequence
+from compression import zstd
 from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import lru_cache
@@ -26,7 +26,6 @@ from typing import IO, Any, cast
 import msgspec
 
 from demi.core.errors import TargetError
-from demi.interpose.processes.images.zstd import ZstdReader
 from demi.linux.paths import link_target, resolve_links
 
 ARCHITECTURE = "arm64" if platform.machine() in ("aarch64", "arm64") else "amd64"
@@ -35,7 +34,7 @@ _NESTING_MAX = 4
 _NAME_KEYS = "io.containerd.image.name", "org.opencontainers.image.ref.name"
 _DEFAULT_HOST = re.compile(r"^((index\.)?docker\.io/|localhost/)?(library/)?")
 _DAMAGE = OSError, ValueError, LookupError, TypeError, AttributeError, EOFError, OverflowError
-_FORMAT_ERRORS = tarfile.TarError, zlib.error, msgspec.MsgspecError, RecursionError
+_FORMAT_ERRORS = tarfile.TarError, zlib.error, zstd.ZstdError, msgspec.MsgspecError, RecursionError
 
 
 class Settings(msgspec.Struct, frozen=True, rename="pascal"):
@@ -78,7 +77,7 @@ def decompressed(file: IO[bytes]) -> IO[bytes]:
         return cast(IO[bytes], gzip.GzipFile(fileobj=file, mode="rb"))
     if magic != b"\x28\xb5\x2f\xfd":
         return file
-    return io.BufferedReader(ZstdReader(file))
+    return cast(IO[bytes], zstd.ZstdFile(file))
 
 
 @contextmanager

@@ -1,6 +1,5 @@
 """Archives and layouts are read, checked, and unpacked into the cache and nowhere else."""
 
-import ctypes
 import gzip
 import hashlib
 import io
@@ -8,6 +7,7 @@ import json
 import os
 import sys
 import tarfile
+from compression import zstd
 from pathlib import Path
 from subprocess import PIPE, Popen
 
@@ -16,17 +16,10 @@ import pytest
 import demi
 from demi.interpose.processes.images import archives, layers
 from demi.interpose.processes.images import cache as image_cache
-from demi.interpose.processes.images.zstd import load_library
 
 from .conftest import archive_of, pack
 
 pytestmark = pytest.mark.needs("ptrace")
-
-
-def zstd(data):
-    output, size = ctypes.create_string_buffer(len(data) + 999), ctypes.c_size_t
-    length = load_library().ZSTD_compress(output, size(len(output)), data, size(len(data)), 1)
-    return output[:length]
 
 
 @pytest.fixture
@@ -71,7 +64,7 @@ def as_layout(archive, compress):
     return {**files, "index.json": json.dumps({"manifests": [named]}).encode()}
 
 
-@pytest.mark.parametrize("compress", [bytes, gzip.compress, zstd])
+@pytest.mark.parametrize("compress", [bytes, gzip.compress, zstd.compress])
 def test_every_format_gives_the_same_image(find, compress, tmp_path):
     old = archive_of("app", [pack({"a": b"text"})], Cmd=["a"])
     for name, data in as_layout(old, compress).items():
@@ -147,7 +140,7 @@ GOOD = pack(archive_of("app", [pack({"a": b"text"})], Cmd=["serve"]))
     ("archive", "cause"),
     [
         (b"", "empty file"),
-        (b"\x28\xb5\x2f\xfd" + b"\xff" * 99, "zstd data is damaged"),
+        (b"\x28\xb5\x2f\xfd" + b"\xff" * 99, "Unable to decompress Zstandard data"),
         (GOOD[:2000], "unexpected end"),
         (gzip.compress(GOOD)[:200], "ended before"),
         (GOOD.replace(b"text", b"test"), "layer 1 has a wrong digest"),
