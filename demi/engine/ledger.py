@@ -220,6 +220,7 @@ def store_finding(
     code: FindingCode | None = None,
 ) -> FindingMatch:
     """Add a trace to its finding, or to a new one. `store.findings.record` explains the arguments."""
+    from demi.engine.headlines import remember_headline
     from demi.render.cause import with_deciding_step
     from demi.store.findings import record
     from demi.trace.codec import digest
@@ -236,4 +237,5 @@ def store_finding(
         entered=entered,
         code=code,
     )
+    remember_headline(store, found.trace)
     return FindingMatch(found, before, holds_trace=found.trace.stem == digest(trace))

@@ -2,7 +2,7 @@
 
 A cut matters only where something is sent, and most systems use few of their links. So a few runs
 with fixed seeds, without cuts and without invariants, are made before the first program that cuts a
-link. A run still depends only on its own seed.
+link. For real programs, the runs of the survey serve instead. A run still depends only on its own seed.
 """
 
 from __future__ import annotations
@@ -26,6 +26,8 @@ from demi.scheduler.strategies.deviate import Deviate
 
 Link = tuple[str, str]
 """A directed link, as the names of its sender and its receiver."""
+ALL_LINKS_INTERVAL = 4
+"""Where the survey has found the links, one run in so many draws among all of them. It is a guess."""
 SCOUTS = 3
 """The most runs made to discover the links in use, including those that only a crash or a rare input uses.
 

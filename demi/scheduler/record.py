@@ -19,6 +19,7 @@ from demi.core.invariant import HANG, Diagnosis, Violation
 from demi.core.locations import (
     CITED,
     DEADLOCKED,
+    WORKLOAD_CLIENT,
     CodePoint,
     SupportsLocations,
     SupportsLostWrites,
@@ -41,6 +42,7 @@ from demi.interpose.payload import to_json
 from demi.trace.clusters.stored_triggers import trigger_to_json
 from demi.trace.locations import LOCATIONS, SourceFiles
 from demi.trace.model import ALSO, CUE, DRAWN, IS_INPUT, TIME, UNSYNCED, Entry
+from demi.trace.output_limit import OutputLimit
 
 Taken = Event | External
 """One element of a schedule: an internal event, or an external one to offer and execute."""
@@ -219,6 +221,7 @@ class Recorder:
         self._buffered = []
         self._noted = []
         self._namer = Namer(world, boot)
+        self._output = OutputLimit() if world.capabilities.how == "processes" else None
         self._seconds = 0.0
         self._view = view = world.observe()
         self._state = view.state
@@ -320,11 +323,18 @@ class Recorder:
                 not step.received,
                 fail,
                 delta,
-                tuple(step.log) if step.log else (),
+                self._list_lines(step) if step.log else (),
                 external.group if external else "",
                 extra,
             )
         )
+
+    def _list_lines(self, step: Step) -> tuple[str, ...]:
+        node = step.event[1]
+        # The lines of a workload's client are its history, which has to stay whole.
+        if self._output is None or self._world.names[node] == WORKLOAD_CLIENT:
+            return tuple(step.log)
+        return self._output.apply(node, step.log, step.remarks, has_failed=step.failure is not None)
 
     def _extra_keys(self, step: Step, node: int) -> dict[str, object]:
         """Return the entry's optional keys, which few steps have."""

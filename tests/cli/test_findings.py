@@ -223,3 +223,24 @@ def test_a_project_without_findings(tmp_path: Path) -> None:
     assert done.code == 2
     assert "nothing has been found in this project yet" in done.err
     assert not list(tmp_path.iterdir())
+
+
+@pytest.mark.slow
+def test_the_list_reads_no_trace_but_once_those_of_an_earlier_release(
+    demi: Demi, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    from demi.engine import headlines
+    from demi.store import findings
+
+    assert demi("fuzz", "toy.py", "--bug", "forgetful", "--seed", 37, "-j", 1).code == 1
+    read = []
+    for module in headlines, findings:
+        monkeypatch.setattr(
+            module, "load", lambda path, load=module.load: read.append(path) or load(path)
+        )
+    listed = demi.here("--json", "findings").last("finding")
+    assert (read, listed["severity"]) == ([], "failure")
+    (demi.folder / ".demi" / headlines.CACHE).unlink()
+    for _ in range(2):
+        assert demi.here("--json", "findings").last("finding") == listed
+    assert 0 < len(read) == len(set(read))

@@ -124,7 +124,7 @@ def test_the_night_fails_only_for_what_is_new(demi):
 
 
 def recheck_briefly(demi, limit="0.5"):
-    """Return the exit code and the recheck of a night, which by default has time for one run of that."""
+    """Return the exit code and the recheck of a night, which by default has no time for a run of that."""
     night = demi(
         "fuzz",
         "odd.py",
@@ -148,9 +148,10 @@ def test_a_recheck_continues_until_the_program_changes_and_a_return_fails_the_ni
     forget_on_restart(demi)
     assert demi("fuzz", "odd.py", "--seed", 1, "-j", 1).code == 1
     edit(demi, "server.py", '"w+"', '"a+"')
-    assert [recheck_briefly(demi)[1]["counts"]["variations"] for _ in range(2)] == [1, 2]
-    demi.write("helper.py", "LIMIT = 2")
+    assert [recheck_briefly(demi)[1]["counts"]["variations"] for _ in range(2)] == [0, 1]
     assert recheck_briefly(demi)[1]["counts"]["variations"] == 1
+    demi.write("helper.py", "LIMIT = 2")
+    assert recheck_briefly(demi)[1]["counts"]["variations"] == 0
     forget_on_restart(demi)
     assert recheck_briefly(demi)[0] == 1 and any((demi.folder / "found").iterdir())
     assert recheck_briefly(demi)[0] != 1
@@ -164,7 +165,7 @@ def test_a_finding_that_is_gone_is_rechecked_and_fails_the_night_when_it_returns
     assert complete["about"] == "gone" and recheck_briefly(demi)[1] == complete
     (progress,) = demi.folder.glob(".demi/**/recheck.msgpack")
     progress.write_bytes(progress.read_bytes()[:-5])
-    assert recheck_briefly(demi)[1]["counts"]["variations"] == 1
+    assert recheck_briefly(demi)[1]["counts"]["variations"] == 0
     assert [one.state for one in stored(demi)] == ["gone"]
     forget_on_restart(demi)
     assert recheck_briefly(demi)[0] == 1

@@ -118,7 +118,8 @@ def test_another_sentence_of_a_checker_is_another_failure(tmp_path):
     assert project.fuzz().code == 1
     assert check_again(project)["verdict"] == "still"
     project.edit("durable.py", 'load("log")[:-1], "w"', 'load("log")[-1:]')
-    result = project.demi("again 1 -j 1 --max-time 5").lines["again"]
+    for _ in range(2):  # The second check makes a run, even if the first had no time for one.
+        result = project.demi("again 1 -j 1 --max-time 0.01").lines["again"]
     assert result["verdict"] == "unclear" and "is-there-twice" in result["reason"]
 
 

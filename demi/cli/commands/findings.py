@@ -90,7 +90,7 @@ def outcome_word(verdict: str) -> str:
     return {table.GONE: "gone", table.STILL: "still"}.get(verdict, "unclear")
 
 
-def _as_data(finding: Finding) -> dict[str, Any]:
+def _as_data(finding: Finding, severity: Severity) -> dict[str, Any]:
     """Convert a finding to the data of its JSON message."""
     return {
         **asdict(finding),
@@ -98,7 +98,7 @@ def _as_data(finding: Finding) -> dict[str, Any]:
         "last": finding.last._asdict(),
         "trace": str(finding.trace),
         "state": finding.state,
-        "severity": finding.severity.value,
+        "severity": severity.value,
         "outcome": outcome_word(finding.verdict) if finding.verdict else "",
     }
 
@@ -110,15 +110,18 @@ def _list(session: CommandSession, target: str) -> None:
     folder = session.project.store_folder()
     pending = pending_traces(folder)
     found: list[Finding] = []
-    headlines: list[str] = []
+    data: list[dict[str, Any]] = []
     if not pending or (folder is not None and exists(folder)):
         with open_findings(folder) as store:
             found = table.findings(store, target)
             if target and not found:
                 remedy = nearest(target, table.targets(store))
                 raise UsageError(f"there is no finding of target {target!r}", remedy=remedy)
-            headlines = [*map(Headlines(store).find, found)]
-    data = [_as_data(one) | {"headline": text} for one, text in zip(found, headlines, strict=True)]
+            headlines = Headlines(store)
+            data = [
+                _as_data(one, headlines.find_severity(one)) | {"headline": headlines.find(one)}
+                for one in found
+            ]
     rows = [
         (
             str(finding.id),
@@ -175,7 +178,11 @@ def _show(session: CommandSession, store: Store, action: str, shown: Sequence[Fi
         notes = table.notes(store, finding.id)
         told = _describe_trace(finding, is_whole=action == "show")
         lines = (*told.lines, *_describe(finding), *(Line("note", note.text) for note in notes))
-        data = {**_as_data(finding), **told.data, "notes": [note._asdict() for note in notes]}
+        data = {
+            **_as_data(finding, finding.severity),
+            **told.data,
+            "notes": [note._asdict() for note in notes],
+        }
         session.writer.emit(Message("finding", data, lines))
     commands = _next_commands(store, shown[0]) if shown else ["demi findings"]
     session.writer.emit(summary(action, ExitCode.OK, (), commands, findings=len(shown)))

@@ -363,12 +363,12 @@ def note_ran_code(prepared: PreparedHunt, store: HuntStore, finding: MinimizedVi
     if find_point(trace.entries) or ends_process(trace.violation) or is_overdue():
         return
     from demi.engine.clusters.idle_code import with_ran_code  # It needs Linux.
-    from demi.store.findings import replace_trace
+    from demi.engine.searching.originals import store_trace
 
     with suppress(DemiError), with_config(subject, trace.header.config) as own:
         noted = with_ran_code(own, trace, is_minimal=False)
         if noted is not trace:
-            store.ledger.use_store(lambda opened: replace_trace(opened, match.finding, noted))
+            store.ledger.use_store(lambda opened: store_trace(opened, match.finding, noted))
 
 
 def _minimize(

@@ -172,7 +172,10 @@ class StepTester:
         self._own = self._summary.injections
         self._watch_seconds = self._summary.watch_seconds
         names = self._problem.subject.world.names
-        self._facts = results.facts = Facts(names, control.log, self._violation.detail)
+        # A fact points to a line of the trace, which may have only a part of the output.
+        pairs = zip(control.log, self._trace, strict=True)
+        recorded = [step._replace(log=entry.log) for step, entry in pairs]
+        self._facts = results.facts = Facts(names, recorded, self._violation.detail)
         if not self._own:
             results.untested = "no step was tested, since the run needs no input or fault"
             self._watch_best_run(LineQuery(frozenset(), with_stacks=True), 0)

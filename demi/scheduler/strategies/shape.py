@@ -144,6 +144,8 @@ class RunShape:
     """The first round of the faults of its scripts, and the later ones."""
     enumerated_choices: frozenset[str] = frozenset()
     """The target's faults for which those stand wherever they can hit, so that no run has to draw them."""
+    links: set[tuple[str, str]] = field(default_factory=set)
+    """The senders and receivers of the messages of real programs."""
     crashed_runs: int = 0
     steps_to_end: int = 0
     """If a threaded program ends only after the step limit: the steps that it needs. Otherwise 0."""

@@ -28,12 +28,13 @@ from demi.fuzzer.clusters.relays.caller import Filled, Stretch
 from demi.fuzzer.clusters.relays.legs import Course
 from demi.fuzzer.clusters.relays.opening import ENDS_IN_FAILURE, FillPlan, fill, open_relay
 from demi.fuzzer.clusters.relays.rehearsal import Rehearsal
+from demi.fuzzer.clusters.relays.write_size import WriteSize
 from demi.fuzzer.clusters.strategy import ClusterStrategy, follow_prefix
 from demi.fuzzer.hangs import session_with_hang_limit
 from demi.fuzzer.warm_up import execute_from_start, keeping_start_rule, start_of
 from demi.scheduler.clusters.instructions import Instructions
 from demi.scheduler.execute import Subject
-from demi.scheduler.outcome import Observer
+from demi.scheduler.outcome import Observer, combine_observers
 
 STRETCHES = (
     Stretch(150),
@@ -60,6 +61,8 @@ class Length(Enum):
 
 MAX_SYSTEM_CALLS = 3_000_000
 """No further stretch begins after so many, which take two or three CPU minutes."""
+MAX_WRITTEN_BYTES = 64 << 20
+"""No stretch begins that would take a fill beyond this. A server may read all of it at each start."""
 QUICK_MARGIN = 48
 SLOW_MARGIN = 5
 """The shared part ends so many writes before the compaction. Its last reads may be entries of the log too."""
@@ -67,6 +70,7 @@ _ALL_INPUTS = 1_000_000
 FAILED_WRITES = "then the writes failed"
 FAILED_READS = "then the reads failed or lacked values, perhaps since they return only so many"
 TOO_COSTLY = "more would take too long"
+TOO_LARGE = "more would take too long with such large values"
 
 _plans = WeakKeyDictionary[World, dict[Length, FillPlan]]()
 
@@ -82,13 +86,19 @@ class _Flight:
     """
 
     def __init__(
-        self, course: Course, stretches: Sequence[Stretch], known: int, rehearsal: Rehearsal | None
+        self,
+        course: Course,
+        stretches: Sequence[Stretch],
+        known: int,
+        rehearsal: Rehearsal | None,
+        size: WriteSize,
     ) -> None:
         """Earlier flights have left checkpoints after the first `known` stretches."""
         self._rehearsal = rehearsal
         self._course = course
         self._stretches = stretches
         self._known = known
+        self._size = size
         self.done: list[Stretch] = []
         self.inputs: list[int] = []
         self.last = Filled()
@@ -100,6 +110,7 @@ class _Flight:
         assert isinstance(run.session, ContinuingSession)
         legs, is_served = yield from open_relay(run, self._course)
         self.obstacle = "" if is_served else FAILED_WRITES
+        write_bytes = self._size.mean_bytes
         while not self.obstacle:
             self.inputs.append(len(run.session.injected))
             is_last = len(self.done) == len(self._stretches)
@@ -115,6 +126,9 @@ class _Flight:
                 self.obstacle = TOO_COSTLY
                 return
             stretch = self._stretches[len(self.done)]
+            if write_bytes * sum(one.writes for one in (*self.done, stretch)) > MAX_WRITTEN_BYTES:
+                self.obstacle = TOO_LARGE
+                return
             self.last = yield from fill(legs, [stretch])
             if self.last.compactors:
                 return
@@ -206,7 +220,8 @@ class Pilot:
             plain, profile.steady_clients, subject.config, goes_past_all=False, limit=0
         )
         start = start_of(subject, self._observer).with_shared_inputs(_ALL_INPUTS)
-        flight = _Flight(self._course, stretches, known, rehearsal)
+        size = WriteSize(subject.world)
+        flight = _Flight(self._course, stretches, known, rehearsal, size)
         opening = follow_prefix(subject.target, profile, start.prefix_items)
         strategy = ClusterStrategy(session, subject.target, profile, opening, flight.follow)
         most = sum(stretch.writes for stretch in stretches)
@@ -222,7 +237,7 @@ class Pilot:
                     session,
                     program=Program(),
                     steps=MAX_STEPS,
-                    observer=self._observer,
+                    observer=combine_observers(self._observer, size),
                 ).violation
             except DemiError:  # A relay that meets it reports it with its seed.
                 flight.has_error = True
