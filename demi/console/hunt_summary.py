@@ -42,6 +42,7 @@ from demi.engine.searching.hunt import (
     limit_of,
     verdict_of,
 )
+from demi.engine.searching.not_tried import list_not_tried
 from demi.engine.searching.search import HuntFinished
 from demi.engine.searching.unreached import summarize_reach
 from demi.engine.verdict import HuntVerdict
@@ -114,8 +115,12 @@ def summarize(prepared: PreparedHunt, finished: HuntFinished) -> Message:
     lines += advisory_lines(result.advisories, plan.known)
     notes = list(driver_for(prepared.loaded.target).closing_notes(prepared.config, result))
     lines += [Line("note", text) for text in notes]
+    not_tried = []
     if plan.profile.steady_clients is not None:
-        table = guarantee_lines(finished.guarantees)
+        if finished.guarantees:
+            not_tried = list_not_tried(result.activity, plan.profile.steady_clients)
+        tests_left = result.activity.tests_required - result.activity.tests_passed
+        table = guarantee_lines(finished.guarantees, not_tried, tests_left)
         is_conclusive = verdict in (HuntVerdict.NOT_FOUND, HuntVerdict.VIOLATED)
         is_conclusive |= verdict is HuntVerdict.INTERRUPTED and inconclusive is None
         is_conclusive |= inconclusive is not None and inconclusive.gap is Gap.POSSIBLE
@@ -153,6 +158,7 @@ def summarize(prepared: PreparedHunt, finished: HuntFinished) -> Message:
         ],
         notes=notes,
         guarantees=guarantee_data(finished.guarantees),
+        not_tried=[one._asdict() for one in not_tried],
         open_guarantees=[row.name for row in finished.open_rows],
         reach=reach and reach_data(reach),
         unmeasured=sorted(result.reach.limits),

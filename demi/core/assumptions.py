@@ -13,6 +13,10 @@ SURVIVES_TORN_WRITE = (
     "the system is meant to survive a power loss during a write;"
     ' faults=["power_loss", "torn_write", ...] states that'
 )
+SURVIVES_FAILED_WRITE = (
+    "the system is meant to survive a failed write;"
+    ' faults=["disk_error", "disk_full", ...] states that'
+)
 HAS_FAILOVER = "the others must take writes while one server is away; failover=SECONDS states that"
 SILENCE_IS_A_HANG = "without progress are a hang; eventually(within=SECONDS) states a limit"
 PREEMPTS_STATEMENTS = "a thread is preempted between statements of a module that is not in switches"
@@ -27,6 +31,7 @@ FAULTS_WITHOUT_POWER_LOSS = (
 _DENIALS = {
     SURVIVES_POWER_LOSS: f"give the target {FAULTS_WITHOUT_POWER_LOSS}",
     SURVIVES_TORN_WRITE: f"give the target {FAULTS_WITHOUT_POWER_LOSS}",
+    SURVIVES_FAILED_WRITE: f"give the target {FAULTS_WITHOUT_POWER_LOSS}",
     HAS_FAILOVER: "give the target failover=False",
     SILENCE_IS_A_HANG: "pass --set hang_limit=0, or a higher limit",
     PREEMPTS_STATEMENTS: "pass --set try_switches=",

@@ -22,7 +22,7 @@ from demi.core.invariant import Fault
 from demi.core.locations import WORKLOAD_CLIENT
 from demi.faults import kinds
 from demi.faults.arguments import action_of, arguments_of, declared_name
-from demi.faults.clusters.points import PAIR_SEPARATOR
+from demi.faults.clusters.points import PAIR_SEPARATOR, find_disk_error
 from demi.faults.clusters.upgrades import OUT_OF_TURN, changes_command
 from demi.faults.in_force import faults_after
 from demi.faults.kinds import FaultKind
@@ -123,6 +123,8 @@ class _EventWriter:
                 ", one_way=True" if event.one_way else ", silent=True" if event.is_silent else ""
             )
             return f"demi.{event.kind.name.lower()}({nodes}{option})"
+        if error := find_disk_error(event):
+            return f"run.fail_call({nodes}, {_quote(error.call)}, {_quote(error.effect)})"
         if kind is kinds.DISK_POINT:
             changes = arguments_of(event)["pair"].split(PAIR_SEPARATOR)
             return f"run.kill_between({nodes}, {', '.join(map(_quote, changes))})"

@@ -15,9 +15,15 @@ def check_tactics(words: Sequence[str]) -> None:
         if name in TACTICS:
             continue
         # Only clusters need it.
-        from demi.fuzzer.clusters.run_kinds import KINDS, LONG_FILL, POWER_LOSS, TRIAL
+        from demi.fuzzer.clusters.run_kinds import (
+            FAILED_WRITES,
+            KINDS,
+            LONG_FILL,
+            POWER_LOSS,
+            TRIAL,
+        )
 
-        known = [*TACTICS, *KINDS, TRIAL, LONG_FILL, POWER_LOSS]
+        known = [*TACTICS, *KINDS, TRIAL, LONG_FILL, POWER_LOSS, FAILED_WRITES]
         if name not in known:
             what = f"{TACTICS_VARIABLE} names {name!r}, which is no tactic"
             raise UsageError(what, remedy=nearest(name, known))

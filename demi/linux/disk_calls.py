@@ -20,6 +20,7 @@ from demi.linux.calls import CALLS, NAMES, NUMBERS
 from demi.linux.constants import AT_FDCWD, AT_REMOVEDIR, MAP_ANONYMOUS, MS_SYNC
 
 BLOCK_BYTES = 4096
+SECTOR_BYTES = 512
 WRITE = "write"
 SYNC = "sync"
 TRUNCATE = "truncate"
@@ -70,6 +71,7 @@ class DiskCall(NamedTuple):
         fitting_bytes: What a disk that fills up still takes of a write: up to the end of a block.
         can_fail: False if the call only submits a request, whose errors come another way.
         fitting_end: The offset in the file at which the fitting bytes end.
+        appended: The offsets of a write that makes its file grow, and fits into the last block.
     """
 
     kind: str
@@ -78,6 +80,7 @@ class DiskCall(NamedTuple):
     fitting_bytes: int = 0
     can_fail: bool = True
     fitting_end: int = 0
+    appended: range = range(0)
 
     def __str__(self) -> str:
         return f"{self.kind} {self.file}"
@@ -85,6 +88,16 @@ class DiskCall(NamedTuple):
     @property
     def pattern(self) -> str:
         return pattern_of(str(self))
+
+    def cut_in_half(self) -> DiskCall:
+        """Return the call as if the last block of its file ended in the middle of what it appends.
+
+        Sooner or later some record lies across the end of a block, unless all of them fill whole sectors.
+        """
+        if self.appended.stop % SECTOR_BYTES == 0:
+            return self
+        half = len(self.appended) // 2
+        return self._replace(fitting_bytes=half, fitting_end=self.appended.start + half)
 
 
 def is_data(path: str) -> bool:
@@ -227,7 +240,7 @@ class CallReader(ABC):
         boundary = taken + -taken % BLOCK_BYTES
         call = call._replace(needs_room=end > status.st_size)
         if boundary >= end:
-            return call
+            return call._replace(appended=range(start, end)) if call.needs_room else call
         return call._replace(fitting_bytes=boundary - start, fitting_end=boundary)
 
     def _make_call(self, kind: str, files: Sequence[str]) -> DiskCall | None:

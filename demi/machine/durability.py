@@ -12,8 +12,8 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from typing import NamedTuple, Protocol
 
-SECTOR_BYTES = 512
-"""So many bytes reach a disk together."""
+from demi.linux.disk_calls import SECTOR_BYTES
+
 PAGE_BYTES = 4096
 """Linux writes whole pages back."""
 KEEPS_UNLINKS = "a removal reaches the disk before earlier unsynced writes, which POSIX allows"

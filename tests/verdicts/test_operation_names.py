@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 import demi
-from demi.authoring.workloads.kinds import KINDS, SET_WITH_REMOVALS, make_checker
+from demi.authoring.workloads.kinds import KINDS, WITH_REMOVALS, make_checker
 from demi.authoring.workloads.workload import effects_of
 from demi.core.clusters.client_lines import FIRST_REQUEST_CLIENT, OK, is_read_only
 from demi.core.clusters.effects import CHANGES_STATE, UNSTATED_EFFECTS
@@ -18,7 +18,7 @@ from demi.trace.clusters.calls import read_history
 from demi.trace.codec import load
 from tests.verdicts.small_project import SmallProject
 
-BUILT_IN = [*KINDS.values(), SET_WITH_REMOVALS]
+BUILT_IN = [*KINDS.values(), *WITH_REMOVALS.values()]
 # That a name beginning with `read` changes nothing is the documented rule for every workload.
 NAMES = sorted(
     {name for kind in BUILT_IN for name in kind.operations if not is_read_only(name)} | {"poll"}
@@ -102,7 +102,7 @@ def test_a_requested_own_operation_counts_as_load(name):
 
 
 def test_the_built_in_set_removes_only_what_its_server_has_returned():
-    effects = effects_of(SET_WITH_REMOVALS)
+    effects = effects_of(WITH_REMOVALS["set"])
     removal = ListedOperation("n1", "remove", (700001,))
     assert not removal.is_allowed_after([], effects)
     assert removal.is_allowed_after([Call("n1", "read", [], 1, 2, OK, "700001")], effects)

@@ -5,8 +5,10 @@ from __future__ import annotations
 from demi.core.clusters.guarantees import (
     CATCH_UP,
     COMPACTION,
+    FAILED_WRITE,
     MAJORITY,
     RECOVERY,
+    REMOVALS,
     REPLICAS_AGREE,
     RESTART,
     Guarantees,
@@ -25,6 +27,7 @@ def list_guarantees(
     has_state: bool,
     may_stop: bool,
     can_fill: bool,
+    has_removal: bool,
 ) -> Guarantees:
     """Return the rows of a workload. Which faults its target declares is left to the search.
 
@@ -32,9 +35,11 @@ def list_guarantees(
     """
     rows = [*ledger.list_promises()]
     if can_fill:
-        rows.append(make_guarantee(COMPACTION))
+        rows += make_guarantee(FAILED_WRITE), make_guarantee(COMPACTION)
     if can_fill and server_count > 1:
         rows.append(make_guarantee(CATCH_UP))
+    if can_fill and ledger.without_removal:
+        rows.append(make_guarantee(REMOVALS, "" if has_removal else ledger.without_removal))
     if server_count > 1:
         rows.append(make_guarantee(REPLICAS_AGREE, "" if has_state else "give state="))
     rows.append(make_guarantee(RESTART))

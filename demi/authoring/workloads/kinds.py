@@ -75,11 +75,18 @@ KINDS = {
         TransactionChecker,
     ),
 }
-SET_WITH_REMOVALS = BuiltInWorkload(
-    {**KINDS["set"].operations, "remove": OperationKind(("value",), effect=REMOVES)},
-    generate_set,
-    SetChecker,
-)
+WITH_REMOVALS = {
+    "set": BuiltInWorkload(
+        {**KINDS["set"].operations, "remove": OperationKind(("value",), effect=REMOVES)},
+        generate_set,
+        SetChecker,
+    ),
+    "register": BuiltInWorkload(
+        {**_ON_KEYS, "remove": OperationKind(("key",), effect=REMOVES)},
+        generate_registers,
+        RegisterChecker,
+    ),
+}
 
 
 def rests_writers(workload: Workload) -> bool:

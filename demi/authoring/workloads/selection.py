@@ -6,7 +6,7 @@ import inspect
 from collections.abc import Collection
 
 from demi.authoring.inputs import bind
-from demi.authoring.workloads.kinds import KINDS, OWN_KIND, SET_WITH_REMOVALS
+from demi.authoring.workloads.kinds import KINDS, OWN_KIND, WITH_REMOVALS
 from demi.authoring.workloads.workload import Workload
 from demi.core.clusters.client_lines import SETUP, STATE
 from demi.core.errors import TargetError, user_line
@@ -25,13 +25,18 @@ def select_workload(
     if own is not None:
         return OWN_KIND, _validate_own(own, names, promises)
     if promises.stale_reads:
+        if names == {*WITH_REMOVALS["register"].operations}:
+            remedy = (
+                "leave out remove, or give add, remove and read of a set, whose reads may be stale"
+            )
+            raise TargetError("remove cannot go with stale_reads", where=user_line(), remedy=remedy)
         if names != {"write", "read"} or promises.fresh_reads:
             remedy = "it is for write and read; a set or log allows stale reads unless it has fresh_reads"
             raise TargetError(
                 "stale_reads does not fit this workload", where=user_line(), remedy=remedy
             )
         return "keys", KINDS["keys"]
-    for kind, workload in *KINDS.items(), ("set", SET_WITH_REMOVALS):
+    for kind, workload in *KINDS.items(), *WITH_REMOVALS.items():
         if names == {*workload.operations}:
             return kind, workload
     known = "; ".join(
@@ -42,7 +47,8 @@ def select_workload(
         if names
         else "the workload has no operations",
         where=user_line(),
-        remedy=f"give one of these: {known}. A set may also have remove, and workload= takes one of your own",
+        remedy=f"give one of these: {known}. A set or registers may also have remove, and workload="
+        " takes one of your own",
     )
 
 

@@ -12,6 +12,7 @@ from demi.core.invariant import (
     CRASH,
     FAILOVER,
     MISSING_ON_A_SERVER,
+    REMOVED_THEN_READ,
     STALE_READ,
     Violation,
 )
@@ -21,8 +22,10 @@ FRESH_READS = "fresh_reads"
 RIGHT_RESULTS = "right_results"
 DURABILITY = "durability"
 POWER_LOSS = "power_loss"
+FAILED_WRITE = "failed_write"
 COMPACTION = "compaction"
 CATCH_UP = "catch_up"
+REMOVALS = "removals"
 REPLICAS_AGREE = "replicas_agree"
 RESTART = "restart"
 MAJORITY = "majority"
@@ -37,8 +40,10 @@ TITLES = {
     RIGHT_RESULTS: "only written values are read",
     DURABILITY: "acknowledged writes survive",
     POWER_LOSS: "they survive a power loss",
+    FAILED_WRITE: "they survive a failed write",
     COMPACTION: "they survive a compaction",
     CATCH_UP: "a server catches up after one",
+    REMOVALS: "removed values stay removed",
     REPLICAS_AGREE: "replicas agree",
     RESTART: "servers restart and stay up",
     MAJORITY: "a majority serves",
@@ -50,19 +55,26 @@ IMPLIED = {
     FRESH_READS: (STALE_OR_LOST,),
     DURABILITY: (STALE_OR_LOST,),
     POWER_LOSS: (DURABILITY, STALE_OR_LOST),
+    FAILED_WRITE: (DURABILITY, STALE_OR_LOST, RESTART),
     COMPACTION: (DURABILITY, STALE_OR_LOST, RESTART),
     CATCH_UP: (REPLICAS_AGREE, RECOVERY),
+    REMOVALS: (DURABILITY, STALE_OR_LOST),
 }
 """A row cannot hold while one that it implies is broken."""
 AFTER_COMPACTION = {
     DURABILITY: COMPACTION,
     POWER_LOSS: COMPACTION,
+    REMOVALS: COMPACTION,
     RESTART: COMPACTION,
     REPLICAS_AGREE: CATCH_UP,
     MAJORITY: CATCH_UP,
     RECOVERY: CATCH_UP,
 }
 """The further row that a failure breaks if it was seen only after a compaction."""
+AFTER_DISK_FAULT = POWER_LOSS, FAILED_WRITE
+"""The rows that a loss breaks in place of `DURABILITY`, if its run has had such a fault."""
+NO_FAILED_WRITES = "failed writes"
+"""The name under which a search says why it has left those out."""
 WRONG_RESULTS = "wrong_results"
 LOST_WRITES = "lost_writes"
 """In the setting `goes_past`: a workload's check of each result, and the obligation of registers."""
@@ -106,8 +118,11 @@ class Guarantees(NamedTuple):
     loss_check: str
     loss_keys: tuple[str, ...] = ()
 
-    def find_broken(self, violation: Violation, *, has_power_loss: bool) -> str:
-        """Return the name of the row that a violation breaks, in a run with or without a power loss."""
+    def find_broken(self, violation: Violation, *, disk_fault: str) -> str:
+        """Return the name of the row that a violation breaks.
+
+        `disk_fault` is the row in `AFTER_DISK_FAULT` of the latest such fault before it, or "".
+        """
         detail = violation.detail
         invariant = violation.invariant
         # The node alone is no sign: an invariant that names none gets the node of the step in which it fails.
@@ -121,13 +136,15 @@ class Guarantees(NamedTuple):
             return RECOVERY if invariant == AVAILABLE else MAJORITY
         if invariant not in (self.result_check, self.loss_check):
             return invariant
+        has_row = any(row.name == disk_fault for row in self.rows)
+        if detail.kind == REMOVED_THEN_READ:
+            return disk_fault if has_row else REMOVALS
         if invariant == self.result_check and not (detail.is_hang or detail.key in self.loss_keys):
             return self._find_wrong_result(violation)
         symptom = detail.evidence.symptom if detail.evidence else ""
         if symptom == DISAGREEMENT or detail.kind in (MISSING_ON_A_SERVER, SERVERS_DISAGREE):
             return REPLICAS_AGREE
-        has_row = any(row.name == POWER_LOSS for row in self.rows)
-        return POWER_LOSS if has_power_loss and has_row else DURABILITY
+        return disk_fault if has_row else DURABILITY
 
     def _find_wrong_result(self, violation: Violation) -> str:
         """An old value is a stale read only if the newer one came back. Otherwise it may as well be lost."""

@@ -21,7 +21,7 @@ from demi.engine.loading.project import Project, make_subject
 from demi.engine.rechecking.recheck_request import TEST_VARIATIONS
 from demi.engine.rechecking.reproduction import Reproduction
 from demi.export.scenario import write_scenario
-from demi.faults.clusters.points import find_point, list_kills
+from demi.faults.clusters.points import find_disk_error, find_point, list_relay_points
 from demi.fuzzer.clusters.control import weigh_chosen_runs
 from demi.fuzzer.clusters.failing_run import read_forms
 from demi.fuzzer.clusters.recheck_runs import PATIENT_WATCH_SECONDS, run_scenario
@@ -70,10 +70,11 @@ def export_scenario(subject: Subject, trace: Trace) -> ExportedScenario:
 
 def _with_aimed_kills(steps: StepList, trace: Trace) -> StepList:
     """Name the two changes of files between which each kill has come, and drop those that never came."""
-    pairs = list_kills(trace.entries)
+    pairs = list_relay_points(trace.entries)
 
     def aim(step: InjectionStep) -> InjectionStep:
-        if not (pair := pairs.get(step.external.id)):
+        pair = pairs.get(step.external.id)
+        if not pair or find_disk_error(step.external):
             return step
         return replace(step, external=replace(step.external, args={"pair": pair}))
 

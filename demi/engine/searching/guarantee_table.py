@@ -22,11 +22,12 @@ from demi.engine.events import FindingMatch
 from demi.faults import kinds
 from demi.faults.declared import list_events
 from demi.faults.recognize import is_disturbance, kind_of
+from demi.fuzzer.clusters.chain_faults import DeclaredFaults
 from demi.fuzzer.clusters.failover import PROBE_SEEDS
 from demi.fuzzer.clusters.relays.opening import ENDS_IN_FAILURE
 from demi.fuzzer.clusters.relays.pilot import MOST_WRITES
 from demi.fuzzer.clusters.relays.relay import OWN_COPIES
-from demi.fuzzer.clusters.run_guarantees import has_power_loss
+from demi.fuzzer.clusters.run_guarantees import find_disk_fault, has_power_loss
 from demi.trace.codec import load
 
 if TYPE_CHECKING:
@@ -35,6 +36,14 @@ if TYPE_CHECKING:
 
 STOPPED_AT_FINDING = "the search stopped at a finding"
 NO_RELAY = "no run has tried to force a compaction"
+_WENT_ON_WITHOUT_FAULT = "the search went on without that fault, after a possible failure"
+MAX_REASON_LENGTH = 80
+"""A reason of this length fits into two lines of the table."""
+_BY_RELAYS = {
+    names.FAILED_WRITE: "failed a write and tested that server's copy",
+    names.REMOVALS: "removed a value and tested each server's copy",
+}
+"""The further rows that only a relay tests, with what it has to do."""
 
 
 class _Evidence(NamedTuple):
@@ -111,6 +120,9 @@ def _may_be_tested(
             return False
         if not broken:  # Otherwise each run that makes such a test may end in that failure.
             return True
+    if row.name in (names.FAILED_WRITE, names.REMOVALS) and not has_runs:
+        has_relays = OWN_COPIES in activity.tests_required and not has_only_scenario
+        return has_relays and finished.result.runs < LOOK_RUNS
     if row.name in (names.COMPACTION, names.CATCH_UP) and not activity.compactions:
         writes, obstacle = max(activity.fills, default=(0, ""))
         has_relays = OWN_COPIES in activity.tests_required and not has_only_scenario
@@ -159,7 +171,7 @@ def _collect_evidence(finished: HuntFinished, declared: Guarantees) -> dict[str,
             continue
         inputs = [entry for entry in trace if entry.is_external]
         events = (entry.external() for entry in inputs)
-        name = declared.find_broken(violation, has_power_loss=has_power_loss(events))
+        name = declared.find_broken(violation, disk_fault=find_disk_fault(events))
         is_certain = violation.severity is Severity.FAILURE
         has_compaction = any(list_compactors(entry.log) for entry in inputs)
         if not has_compaction:
@@ -173,13 +185,15 @@ def _collect_evidence(finished: HuntFinished, declared: Guarantees) -> dict[str,
             run.follows_compaction,
             _Evidence(run.is_certain, run.seed),
         )
-    losses = evidence.get(names.POWER_LOSS, [])
-    # A run with a power loss does not show that the loss needs it, if a finding needs none.
-    if names.DURABILITY in evidence and all(loss.finding is None for loss in losses):
-        plain = [loss for loss in evidence[names.DURABILITY] if loss.finding]
-        evidence[names.POWER_LOSS] = [*losses, *plain] if losses else []
+    # A run with a fault of a disk does not show that the loss needs it, if a finding needs none.
+    for name in names.AFTER_DISK_FAULT:
+        losses = evidence.get(name, [])
+        if losses and names.DURABILITY in evidence and all(loss.finding is None for loss in losses):
+            evidence[name] += (loss for loss in evidence[names.DURABILITY] if loss.finding)
     # Other runs have found out what the read was that one run had no time to follow.
-    if not evidence.keys().isdisjoint((names.FRESH_READS, names.DURABILITY, names.POWER_LOSS)):
+    if not evidence.keys().isdisjoint(
+        (names.FRESH_READS, names.DURABILITY, *names.AFTER_DISK_FAULT)
+    ):
         evidence.pop(names.STALE_OR_LOST, None)
     return {name: items for name, items in evidence.items() if items}
 
@@ -223,6 +237,12 @@ def _find_obstacle(
         return _explain_missing_relay(finished, row)
     if broken and not runs:
         return "each run had a failure, or could not have broken it"
+    if row.name in _BY_RELAYS and not runs:
+        advice = _advise_more_runs(finished, "allow ten runs")
+        return _find_obstacle_to_relays(finished) or f"no run has {_BY_RELAYS[row.name]}; {advice}"
+    if row.name == names.MAJORITY and not runs and _has_failover(finished):
+        advice = _advise_more_runs(finished, "search for longer")
+        return f"no fault of one server has outlasted failover=; {advice}"
     return _explain_missing_tests(finished, row) if runs else "no run could have broken it"
 
 
@@ -238,10 +258,20 @@ def _explain_missing_tests(finished: HuntFinished, row: Guarantee) -> str:
     texts = _list_missing_tests(activity, row)
     if not texts:
         return ""
-    others = f" ({plural(len(texts), 'such test')} are left)" if texts[1:] else ""
     if activity.guarantees_broken:
-        return f"no run without a failure has {texts[0]}{others}"
-    return f"no run has {texts[0]}{others}; {_advise_more_runs(finished, 'search for longer')}"
+        reason = f"no run without a failure has {texts[0]}"
+        advice = ""
+    else:
+        advice = f"; {_advise_more_runs(finished, 'search for longer')}"
+        reason = f"no run has {texts[0]}{advice}"
+    if len(texts) == 1 and len(reason) <= MAX_REASON_LENGTH:
+        return reason
+    return f"{plural(len(texts), 'test')} left, which --verbose lists{advice}"
+
+
+def _has_failover(finished: HuntFinished) -> bool:
+    clients = finished.job.plan.profile.steady_clients
+    return clients is not None and clients.failover_seconds is not None
 
 
 def _advise_more_runs(finished: HuntFinished, usual: str) -> str:
@@ -252,17 +282,21 @@ def _advise_more_runs(finished: HuntFinished, usual: str) -> str:
     return "search for longer" if profile.scenarios else usual
 
 
+def _find_obstacle_to_relays(finished: HuntFinished) -> str:
+    """Return why a target gets no relays, or ""."""
+    if finished.job.subject.world.capabilities.how != "processes":
+        return "demi does not see the files of black boxes"
+    clients = finished.job.plan.profile.steady_clients
+    if clients and clients.workers:
+        return "a target with workers gets no relay"
+    return "" if finished.job.plan.profile.choices else "give faults="
+
+
 def _explain_missing_relay(finished: HuntFinished, row: Guarantee) -> str:
     activity = finished.result.activity
     if not activity.fills:
-        if finished.job.subject.world.capabilities.how != "processes":
-            return "demi does not see the files of black boxes"
-        clients = finished.job.plan.profile.steady_clients
-        if clients and clients.workers:
-            return "demi forces no compaction for workers"
-        if not finished.job.plan.profile.choices:
-            return "give faults="
-        return f"{NO_RELAY}; {_advise_more_runs(finished, 'allow ten runs')}"
+        advice = _advise_more_runs(finished, "allow ten runs")
+        return _find_obstacle_to_relays(finished) or f"{NO_RELAY}; {advice}"
     if not activity.compactions:
         writes, obstacle = max(activity.fills)
         if obstacle == ENDS_IN_FAILURE:
@@ -280,6 +314,20 @@ def _explain_missing_relay(finished: HuntFinished, row: Guarantee) -> str:
     return "no server was restarted after a compaction"
 
 
+def _find_obstacle_to_errors(finished: HuntFinished) -> str:
+    """Return why no relay of a search fails a write, or ""."""
+    subject = finished.job.subject
+    servers = subject.world.names
+    declared = DeclaredFaults(finished.job.plan.profile, servers)
+    if not declared.may_fail_writes:
+        if DeclaredFaults(subject.target.profile(subject.config), servers).may_fail_writes:
+            return _WENT_ON_WITHOUT_FAULT
+        return "add disk_error to faults="
+    if not any(declared.find(kinds.CRASH, server) for server in servers):
+        return "add crash to faults="
+    return finished.result.activity.left_out.get(names.NO_FAILED_WRITES, "")
+
+
 def _find_missing_declaration(finished: HuntFinished, declared: Guarantees, row: Guarantee) -> str:
     subject = finished.job.subject
     profile = finished.job.plan.profile
@@ -288,6 +336,8 @@ def _find_missing_declaration(finished: HuntFinished, declared: Guarantees, row:
         names.RIGHT_RESULTS: declared.result_check,
         names.DURABILITY: declared.loss_check,
         names.POWER_LOSS: declared.loss_check,
+        names.FAILED_WRITE: declared.loss_check,
+        names.REMOVALS: declared.loss_check,
         names.COMPACTION: declared.loss_check,
         names.CATCH_UP: declared.loss_check,
         names.RESTART: AVAILABLE,
@@ -302,8 +352,10 @@ def _find_missing_declaration(finished: HuntFinished, declared: Guarantees, row:
     if row.name == names.POWER_LOSS and not has_power_loss(events):
         of_target = list_events(subject.target.profile(subject.config).choices, subject.world.names)
         if has_power_loss(of_target):
-            return "the search went on without that fault, after a possible failure"
+            return _WENT_ON_WITHOUT_FAULT
         return "add power_loss to faults="
+    if row.name == names.FAILED_WRITE and (obstacle := _find_obstacle_to_errors(finished)):
+        return obstacle
     if row.name in (names.RESTART, names.COMPACTION) and kinds.RESTART not in map(kind_of, events):
         return "add crash to faults="
     if not any(map(is_disturbance, events)):

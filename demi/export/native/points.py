@@ -93,9 +93,11 @@ class Point:
         if self.hit:
             is_rest = self._is_full and (node, str(call)) == (self.node, self.hit)
             self._is_full &= not is_rest
-            return errno.ENOSPC if is_rest else None
+            return int(getattr(errno, self._recorded["effect"])) if is_rest else None
         if call.kind == MAP:
             return None
+        if self._recorded["is_relayed"]:
+            call = call.cut_in_half()
         history = self._history[node]
         self._calls_left -= 1 if node == self.node and self._fits(call, history) else 0
         history[:] = *history[-max(CONTEXTS) :], call.pattern

@@ -32,6 +32,8 @@ WRITE = client_lines.WRITE
 READ = client_lines.READ
 CHECK = client_lines.CHECK
 """The kinds of `request_operation`."""
+REMOVE = client_lines.REMOVE
+"""This request removes an old value and a new one. It is only for workloads with `remove`."""
 BURST_ROUNDS = 48
 BACKLOG = "backlog"
 DELAY = "delay"

@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Sequence
 from dataclasses import asdict, dataclass, field
-from typing import ClassVar, Protocol
+from typing import ClassVar, NamedTuple, Protocol
 
 from demi.core.errors import TargetError
 from demi.core.events import External
@@ -17,7 +17,7 @@ from demi.core.invariant import Fault, PointFacts, Violation
 from demi.faults import kinds
 from demi.faults.clusters.point_remarks import OVER, REACHED, has_remark
 from demi.faults.recognize import StoredEvent, kind_of, kind_of_entry
-from demi.linux.disk_calls import pattern_of
+from demi.linux.disk_calls import SYNC, pattern_of
 
 KILL = "kill"
 IO_ERROR = "EIO"
@@ -41,6 +41,8 @@ PAIR_SEPARATOR = "` and `"
 IN_ONE_STEP = "changes of files in one step: "
 IN_TWO_STEPS = "changes of files in two steps: "
 """These begin the lines of a point with `AtDiskCall.only_lists`. A pair follows."""
+COULD_FAIL = "a call could fail with "
+"""This begins the further lines of such a point. An error and the pattern of a write or a sync follow."""
 AFTER_ERROR_SECONDS = 3.0
 """For so long a server goes on after an error, and may acknowledge writes that its restart will lose."""
 EARLY_STOP_SECONDS = 0.1
@@ -71,7 +73,8 @@ class AtDiskCall:
         routine_steps: The pairs of so many steps that change the disk are not new.
         pair: If given, only this pair counts, as `read_pair` returns it.
         in_one_step: That pair counts only if one step makes both of its changes.
-        only_lists: The point is never reached, and logs each risky pair instead.
+        only_lists: The point is never reached, and logs each risky pair, write and sync instead.
+        is_relayed: The error is one of a relay, which restarts the server itself. It cuts an append in half.
     """
 
     call: str
@@ -88,6 +91,7 @@ class AtDiskCall:
     pair: str = field(default="", repr=False)
     in_one_step: bool = field(default=False, repr=False)
     only_lists: bool = field(default=False, repr=False)
+    is_relayed: bool = field(default=False, repr=False)
 
     @property
     def is_between_changes(self) -> bool:
@@ -95,7 +99,7 @@ class AtDiskCall:
 
     @property
     def seconds_after_error(self) -> float:
-        if self.stops_at_change:
+        if self.stops_at_change or self.is_relayed:
             return LATEST_STOP_SECONDS
         return EARLY_STOP_SECONDS if self.stops_early else AFTER_ERROR_SECONDS
 
@@ -108,6 +112,32 @@ class AtDiskCall:
                 f"`{call}`" if call else "two changes of its files"
             )
         return f"{node} {_AT_DISK_CALL[self.effect]} `{call or self.call}`"
+
+
+class FailingCall(NamedTuple):
+    """A write or a sync that a relay can fail, such as `write log.#`, with the error that fits it."""
+
+    pattern: str
+    effect: str
+
+    @classmethod
+    def from_line(cls, line: str) -> FailingCall:
+        effect, _, pattern = line.removeprefix(COULD_FAIL).partition(": ")
+        return cls(pattern, effect)
+
+    def to_line(self) -> str:
+        return f"{COULD_FAIL}{self.effect}: {self.pattern}"
+
+    @property
+    def is_sync(self) -> bool:
+        return self.pattern.startswith(SYNC)
+
+    @property
+    def file(self) -> str:
+        return self.pattern.partition(" ")[2]
+
+    def to_point(self, *, assumed: bool = False) -> AtDiskCall:
+        return AtDiskCall(self.pattern, self.effect, assumed=assumed, is_relayed=True)
 
 
 @dataclass(frozen=True, slots=True)
@@ -179,17 +209,23 @@ def parse_point(event: External) -> FaultPoint:
 
 
 def find_point(entries: Iterable[StoredEvent]) -> FaultPoint | None:
-    """Return the fault point of a trace that has tried one call. A relay's kills are faults among others."""
+    """Return the fault point of a trace that has tried one call. A relay's points are faults among others."""
     events = (one.external() for one in entries if kind_of_entry(one) in kinds.POINTS)
     return next((one for one in map(parse_point, events) if not _is_of_relay(one)), None)
 
 
 def _is_of_relay(point: FaultPoint) -> bool:
-    return isinstance(point, AtDiskCall) and point.is_between_changes
+    return isinstance(point, AtDiskCall) and (point.is_between_changes or point.is_relayed)
 
 
-def list_kills(entries: Iterable[LoggedEvent]) -> dict[str, str]:
-    """Return the id of each kill of a relay, with the pair of changes at which it has come, or ""."""
+def find_disk_error(event: External) -> AtDiskCall | None:
+    """Return the fault point of an event, if that fails a call at a disk."""
+    point = parse_point(event) if kind_of(event) is kinds.DISK_POINT else None
+    return point if isinstance(point, AtDiskCall) and point.effect != KILL else None
+
+
+def list_relay_points(entries: Iterable[LoggedEvent]) -> dict[str, str]:
+    """Return the id of each point of a relay, with the pair of changes or the call that it has hit, or ""."""
     kills = {}
     latest = {}
     for entry in entries:

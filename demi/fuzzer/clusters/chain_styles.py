@@ -103,6 +103,8 @@ OPERATIONS: Mapping[StepKind, Mapping[str, float]] = {
 """What the server gets that has taken such a step, if no move follows."""
 FORWARDED_WRITE_CHANCE = 0.25
 """Such a write goes to another server instead, which may pass it on, and repeat it after an election."""
+REMOVAL_CHANCE = 0.3
+"""With `remove`, so many of those writes are removals instead. It is a guess."""
 OPERATIONS_WHEN_CUT_OFF: Mapping[StepKind, Mapping[str, float]] = {
     StepKind.TAKES_OVER: {"": 8.5, WRITE: 0.8, READ: 0.7},
     StepKind.CONFIRMS: {"": 8.5, WRITE: 0.8, READ: 0.7},

@@ -16,6 +16,7 @@ from demi.core.world import now_of
 from demi.faults import kinds
 from demi.faults.arguments import action_of, arguments_of, is_assumed
 from demi.faults.clusters.load import describe_delayed, make_burst
+from demi.faults.clusters.points import find_disk_error
 from demi.faults.clusters.recorded_injections import read_roles
 from demi.faults.clusters.roles import Roles
 from demi.faults.declared import list_events
@@ -181,6 +182,11 @@ def find_undeclared(subject: Subject, steps: StepList) -> str:
         declared.update(
             name_event(one) for one in events if not action_of(one) and one.label != BACKGROUND
         )
+    errors = {f"the fault {kind.declared_name}" for kind in (kinds.DISK_ERROR, kinds.DISK_FULL)}
+    may_fail_writes = profile.scenarios or declared & errors or any(map(is_assumed, choices))
+    points = filter(None, (find_disk_error(step.external) for step in steps.injections))
+    if not may_fail_writes and any(point.is_relayed for point in points):
+        return f"the fault {kinds.DISK_ERROR.declared_name}"
     # The search adds these by itself, to time a power loss or a crash, and to disturb a client.
     own = kinds.SLOW_DISK, kinds.CONNECTION_FAULT, kinds.DISK_POINT
     events = (step.external for step in steps.injections if kind_of(step.external) not in own)

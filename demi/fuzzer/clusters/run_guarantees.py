@@ -11,6 +11,7 @@ from demi.core.events import External
 from demi.core.exercise import COMPARISON_OF, Exercise
 from demi.core.invariant import AVAILABLE, FAILOVER, Severity, Violation
 from demi.faults import kinds
+from demi.faults.clusters.points import find_disk_error
 from demi.faults.recognize import is_disturbance, kind_of
 from demi.fuzzer.clusters.cluster_run import ClusterRun
 from demi.fuzzer.clusters.going_on import ContinuingSession
@@ -20,6 +21,16 @@ from demi.scheduler.session import Session
 
 def has_power_loss(events: Iterable[External]) -> bool:
     return any(kind is not None and kind.loses_power for kind in map(kind_of, events))
+
+
+def find_disk_fault(events: Iterable[External]) -> str:
+    """Return the row that the latest power loss or failing write among some events tests, or ""."""
+    for event in reversed([*events]):
+        if has_power_loss([event]):
+            return rows.POWER_LOSS
+        if kind_of(event) in (kinds.DISK_ERROR, kinds.DISK_FULL) or find_disk_error(event):
+            return rows.FAILED_WRITE
+    return ""
 
 
 def note_guarantees(
@@ -36,13 +47,14 @@ def note_guarantees(
     record.compactions = int(compacted_at is not None)
     if run is not None:
         record.tests_required |= run.tests_required
+        record.left_out |= run.left_out
         if run.fill is not None:
             record.fills.add(run.fill)
     for check in list_workload_checks(session.invariants):
         broken = set()
         for violation in failures:
             earlier = (event for step, event in injected if step <= violation.step)
-            name = check.guarantees.find_broken(violation, has_power_loss=has_power_loss(earlier))
+            name = check.guarantees.find_broken(violation, disk_fault=find_disk_fault(earlier))
             is_certain = violation.severity is Severity.FAILURE
             is_later = compacted_at is not None and compacted_at <= violation.step
             record.guarantees_broken.add(
@@ -84,7 +96,9 @@ def _list_tested(
     # A run begins its faults only after every operation has succeeded, so there was a write to lose.
     if not any(map(is_disturbance, events)):
         return
-    has_loss = not broken.isdisjoint((rows.DURABILITY, rows.POWER_LOSS, rows.REPLICAS_AGREE))
+    has_loss = not broken.isdisjoint(
+        (rows.DURABILITY, *rows.AFTER_DISK_FAULT, rows.REMOVALS, rows.REPLICAS_AGREE)
+    )
     if check.guarantees.loss_check in obligations and not has_loss:
         yield rows.DURABILITY
         if has_power_loss(events):

@@ -24,6 +24,7 @@ from demi.fuzzer.clusters.chains import Chain
 from demi.fuzzer.clusters.cluster_run import ClusterRun
 from demi.fuzzer.clusters.episodes import run_episodes
 from demi.fuzzer.clusters.failover import NO_LEADER, FailoverProbe, ProbeResult, find_failover
+from demi.fuzzer.clusters.long_absence import outlast_failover
 from demi.fuzzer.clusters.long_partition import hold_partition
 from demi.fuzzer.clusters.opening import (
     await_work,
@@ -31,6 +32,7 @@ from demi.fuzzer.clusters.opening import (
     start_background,
     waits_until_ready,
 )
+from demi.fuzzer.clusters.relays.failed_writes import FailedWrites
 from demi.fuzzer.clusters.relays.legs import Course
 from demi.fuzzer.clusters.relays.opening import ENDS_IN_FAILURE, FillPlan
 from demi.fuzzer.clusters.relays.pilot import Length, Pilot
@@ -48,7 +50,7 @@ from demi.scheduler.outcome import Observer
 from demi.scheduler.strategies.long_faults import find_long_faults
 
 EPISODES, CHAIN, LONG_PARTITION, RELAY = "episodes", "chain", "long_partition", "relay"
-POWER_LOSS, LONG_FILL = "last_power_loss", "long_fill"
+POWER_LOSS, FAILED_WRITES, LONG_FILL = "last_power_loss", "failed_writes", "long_fill"
 """These are parts of runs. A minus leaves one out, and without a minus a search has it from the start."""
 TRIAL, SCENARIO = "trial", "scenario"
 """These two runs are not dealt."""
@@ -58,7 +60,8 @@ INPUTS_FACTOR = 15
 """Episodes get so many times their weight if all work comes from inputs. The bugs of `hashicorp_raft` need
 dense ones, so this was chosen with `benchmarks/clusters/failing_runs.py`."""
 POWER_LOSS_INTERVAL = 3
-"""One run in so many ends with a power loss, and so does each relay, whose snapshots are then still new."""
+"""One run in so many ends with a power loss, and so does a relay, whose snapshots are then still new. The
+run after it tests the target's `failover`."""
 FIRST_RUNS = {Length.SHORT: 0, Length.MEDIUM: 3, Length.LONG: 15}
 """From which run of a search on its relays may have a fill of each length. The quick kinds of run come
 before the first one that costs several of them, and a search of ten runs reaches a threshold of 1,000."""
@@ -93,6 +96,14 @@ class Turn(NamedTuple):
     of_all: int
     fill: FillPlan = FillPlan()
     required: frozenset[RequiredTest] = frozenset()
+
+
+class Ending(NamedTuple):
+    """The parts with which a run ends. `failing_turn` counts the lower seeds with failed writes."""
+
+    outlasts_failover: bool
+    failing_turn: int | None
+    loses_power: bool
 
 
 class RunKind(NamedTuple):
@@ -225,15 +236,35 @@ def choose_cluster_run(
         assert means.course is not None
         pilot = Pilot(subject, profile, means.course, observer)
         dealt = dealt._replace(fill=_plan_fill(pilot, plan, seed, number))
-    is_due = turn.number % POWER_LOSS_INTERVAL == 1
-    loses_power = is_due or name == RELAY or POWER_LOSS in plan.tactics
-    disturb = partial(
-        _disturb, KINDS[name], dealt, loses_power and f"-{POWER_LOSS}" not in plan.tactics
-    )
+    ending = _choose_ending(name, dealt, plan.tactics)
+    disturb = partial(_disturb, KINDS[name], dealt, ending)
     # A relay adds one input to those of the pilot.
     shared_inputs = dealt.fill.inputs + 1 if name == RELAY else 0
     recipe = ClusterRecipe(name, disturb, assumes_failover, probe.obstacle, None, shared_inputs)
     return _make_recipe(seed, recipe)
+
+
+def _choose_ending(name: str, turn: Turn, tactics: Sequence[str]) -> Ending:
+    means = turn.means
+    phase = turn.of_all % POWER_LOSS_INTERVAL
+    clients = means.profile.steady_clients
+    has_promise = clients is not None and clients.failover_seconds is not None
+    loses_power = phase == 1 or name == RELAY or POWER_LOSS in tactics
+    loses_power &= f"-{POWER_LOSS}" not in tactics
+    failing_turn = None
+    if name == RELAY and _may_fail_writes(means, tactics):
+        assert means.course is not None
+        # A failure names only the first fault that the search has assumed, so the relays take turns.
+        if not means.course.declared.assumes_faults or FAILED_WRITES in tactics:
+            failing_turn = turn.number
+        elif turn.number % 2 and POWER_LOSS not in tactics:
+            failing_turn = turn.number // 2
+    return Ending(has_promise and phase == 2, failing_turn, loses_power)
+
+
+def _may_fail_writes(means: Means, tactics: Sequence[str]) -> bool:
+    is_allowed = means.course is not None and means.course.declared.may_fail_writes
+    return is_allowed and f"-{FAILED_WRITES}" not in tactics
 
 
 def _can_relay(subject: Subject, profile: Profile, declared: DeclaredFaults) -> bool:
@@ -302,11 +333,19 @@ def _follow_undealt(
     yield from follow(run)
 
 
-def _disturb(kind: RunKind, turn: Turn, loses_power: bool, run: ClusterRun) -> Instructions[None]:
+def _disturb(kind: RunKind, turn: Turn, ending: Ending, run: ClusterRun) -> Instructions[None]:
     run.tests_required |= turn.required
     if not kind.opens_itself:
         yield from await_work(run)
         yield from start_background(run)
     yield from kind.disturb(run, turn)
-    if loses_power and turn.means.course is not None:
-        yield from run.overrun(lose_power(run, turn.means.course))
+    if ending.outlasts_failover:
+        yield from run.overrun(outlast_failover(run))
+    if (course := turn.means.course) is None:
+        return
+    if ending.failing_turn is not None and not run.has_assumed_fault():
+        yield from run.overrun(FailedWrites(run, course, turn.fill, ending.failing_turn).follow())
+        if course.declared.assumes_faults:
+            return
+    if ending.loses_power:
+        yield from run.overrun(lose_power(run, course))

@@ -21,6 +21,7 @@ class KeysChecker(ValueChecker):
 
     operations = "write", "read"
     has_keys = True
+    without_removal = "remove= cannot go with stale_reads"
 
     def __init__(self, servers: Sequence[str], promises: Promises) -> None:
         super().__init__(servers, promises)

@@ -21,13 +21,13 @@ from demi.core.invariant import (
     MISSING_ON_A_SERVER,
     NEVER_READ,
     READ_THEN_LOST,
+    REMOVED_THEN_READ,
     STALE_READ,
     Detail,
 )
 from demi.history.workloads.checker import Promises, ValueChecker
 from demi.history.workloads.relapses import RelapseWatch
 
-REMOVED_THEN_READ = "removed, then read"
 KEEPS_DISAPPEARING = "keeps disappearing"
 
 
@@ -42,6 +42,7 @@ class SetChecker(ValueChecker):
     """Every server ends up with every acknowledged value, and none that was not written."""
 
     operations = "add", "read"
+    without_removal = "give remove="
 
     def __init__(self, servers: Sequence[str], promises: Promises) -> None:
         super().__init__(servers, promises)
@@ -266,6 +267,7 @@ class LogChecker(SetChecker):
     """A set whose values also have one order, on which all reads agree."""
 
     operations = "append", "read"
+    without_removal = ""
 
     def __init__(self, servers: Sequence[str], promises: Promises) -> None:
         super().__init__(servers, promises)

@@ -13,7 +13,7 @@ from demi.core.clusters.triggers import After
 from demi.core.events import REST
 from demi.core.invariant import FAILOVER
 from demi.core.target import EPISODES
-from demi.faults.clusters.points import list_kills
+from demi.faults.clusters.points import list_relay_points
 from demi.faults.clusters.run_recorder import Injection
 from demi.history.clusters.reader import listed_steps_of, read_faults, read_steady_run
 from demi.history.clusters.steps import InjectionStep, Step, StepList
@@ -153,7 +153,9 @@ def _with_recorded_gaps(injections: Sequence[Injection]) -> Iterator[Instruction
 
 def _without_idle_points(trace: Trace, steps: StepList) -> StepList:
     """A fault point that no server has reached has changed nothing."""
-    return steps.without([name for name, pair in list_kills(trace.entries).items() if not pair])
+    return steps.without(
+        [name for name, pair in list_relay_points(trace.entries).items() if not pair]
+    )
 
 
 def _count_confirmation_seconds(problem: Problem) -> float | None:

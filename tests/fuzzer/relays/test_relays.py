@@ -47,6 +47,7 @@ class Store(Project):
 
     def relay(self, seed=FIRST_PAIR, tactics="", options="--each --no-minimize", runs=1):
         """Make some relays, and return the rows that they have broken."""
+        tactics += "" if "failed_writes" in tactics else ",-failed_writes"
         self._monkeypatch.setitem(ENVIRONMENT, "DEMI_TACTICS", f"relay,-last_power_loss,{tactics}")
         self.demi(f"fuzz target.py --seed {seed} -n {runs} -j 1 --no-coverage {options}")
         return {*self.list_rows("broken"), *self.list_rows("possibly broken")}
@@ -109,7 +110,7 @@ def test_the_correct_twin_holds_in_the_rows_of_compactions(store):
 def test_a_row_does_not_hold_until_each_pair_of_changes_has_had_its_kills(store):
     project = store("marks_progress")
     assert not project.relay()
-    assert project.reason("compaction").startswith("no run has killed a server between `")
+    assert re.match(r"\d+ tests? left, which --verbose lists", project.reason("compaction"))
     assert "durability" in project.list_rows("held")
 
 
@@ -205,3 +206,60 @@ def test_a_write_is_torn_before_the_last_power_loss(store, monkeypatch, mistake,
     monkeypatch.setitem(ENVIRONMENT, "DEMI_TACTICS", "relay")
     project.demi(f"fuzz target.py --seed {FIRST_PAIR} -n 1 -j 1 --no-coverage --each --no-minimize")
     assert project.list_rows("possibly broken") == rows
+
+
+LISTS_ERRORS = f"{REGISTERS}, faults=['crash', 'disk_full', 'disk_error']"
+
+
+@pytest.mark.parametrize(
+    "mistake",
+    [
+        "write_error_ignored every=0",
+        "sync_error_ignored every=0",
+        "snapshot_error_ignored",
+        "install_error_ignored",
+    ],
+)
+def test_an_ignored_error_loses_a_write(store, mistake):
+    project = store(mistake, LISTS_ERRORS)
+    project.relay(tactics="failed_writes", options="--no-minimize")
+    assert project.list_rows("broken") == ["failed_write"]
+
+
+def test_a_server_that_stops_on_an_error_survives_it(store):
+    project = store("every=0")
+    assert not project.relay(tactics="failed_writes")
+    assert "failed_write" in project.list_rows("held")
+
+
+def test_an_error_that_the_target_does_not_list_is_only_possible(store):
+    project = store("write_error_ignored every=0")
+    project.relay(tactics="failed_writes", options="--no-minimize")
+    assert project.list_rows("possibly broken") == ["failed_write"]
+    assert not project.list_rows("broken")
+
+
+@pytest.mark.parametrize(
+    "workload",
+    [f"{REGISTERS}, remove=ops.delete", f"{SET}, remove=ops.discard"],
+    ids=["registers", "set"],
+)
+def test_a_removed_value_must_not_return(store, workload):
+    project = store("removals_dropped every=0", workload)
+    assert project.relay(options="--no-minimize") == {"removals"}
+    project.plant("every=0")
+    assert not project.relay()
+    assert "removals" in project.list_rows("held")
+
+
+def test_an_orderly_stop_follows_a_write_at_once(store):
+    assert store("stop_skips every=0").relay(options="--no-minimize") == {"durability"}
+
+
+def test_a_run_keeps_a_server_away_for_longer_than_the_promised_failover(store, monkeypatch):
+    project = store("every=0", f"{REGISTERS}, faults=['crash'], failover=30")
+    monkeypatch.setitem(ENVIRONMENT, "DEMI_TACTICS", "restarts")
+    project.demi("fuzz target.py --seed 1 -n 1 -j 1 --no-coverage --each")
+    assert project.reason("majority").startswith("no fault of one server has outlasted failover=")
+    project.demi("fuzz target.py --seed 2 -n 1 -j 1 --no-coverage --each")
+    assert "majority" in project.list_rows("held")

@@ -17,16 +17,19 @@ from demi.core.clusters.client_lines import (
 )
 from demi.core.clusters.operations import parse_events
 from demi.core.locations import WORKLOAD_CLIENT
+from demi.faults import kinds
 from demi.faults.clusters.load import make_fill, request_operation
 from demi.faults.clusters.point_remarks import REACHED, has_remark
 from demi.fuzzer.clusters.cluster_run import ClusterRun
 from demi.scheduler.clusters.ending import list_client_lines
-from demi.scheduler.clusters.instructions import Inject, Instructions
+from demi.scheduler.clusters.instructions import ONE_STEP, Inject, Instructions
 
 SILENT_SECONDS = 15.0
 """Beyond its timeout, a requested round may pause for so long between two calls. It is a guess."""
 POLL_SHARE = 1 / 6
 """The pause between two attempts grows with the time so far, so that a standstill takes few of them."""
+MAX_STEPS_TO_REQUEST = 20
+"""A client has connected and sent its request within so many steps. It is a guess."""
 
 
 class Stretch(NamedTuple):
@@ -83,6 +86,16 @@ class Caller:
         self._mark = self._run.session.log.entry
         self._callee = server
         yield Inject(request_operation(server, kind))
+
+    def ask_in_pieces(self, server: str, kind: str) -> Instructions[bool]:
+        """Do the same as `ask`, but let the first request arrive in two parts."""
+        run = self._run
+        yield from self.request(server, kind)
+        split = kinds.PIECES.at(WORKLOAD_CLIENT, server)
+        for _ in range(MAX_STEPS_TO_REQUEST):
+            if (yield Inject(split)) or not (yield ONE_STEP):
+                break
+        return not run.session.has_gone_past_violation and (yield from self.await_round())
 
     def await_round(self) -> Instructions[bool]:
         """Go on until the latest request has ended, and return whether all its calls have succeeded."""

@@ -16,7 +16,7 @@ from typing import NamedTuple
 from demi.core.clusters.checks import list_workload_checks
 from demi.core.events import External
 from demi.faults import kinds
-from demi.faults.clusters.load import CHECK, WRITE, quiet_clients
+from demi.faults.clusters.load import CHECK, REMOVE, WRITE, quiet_clients
 from demi.faults.clusters.points import MAX_SECONDS, is_under_way
 from demi.fuzzer.clusters.chain_faults import ChainFaults, DeclaredFaults
 from demi.fuzzer.clusters.chain_styles import Isolation
@@ -74,6 +74,8 @@ class Legs:
         present: The servers that are not away, with the carrier first.
         missed_writes: How many writes those that are away would have to fetch one by one.
         loses_power: Whether the restart of a carrier follows a power loss, if that can take anything.
+        stops_orderly: Whether it follows an orderly stop instead.
+        has_removed: Whether a request to remove values has succeeded.
     """
 
     def __init__(self, run: ClusterRun, course: Course) -> None:
@@ -88,6 +90,8 @@ class Legs:
         self.can_hand_on = course.can_hand_on and len(members) > 2
         self.missed_writes = 0
         self.loses_power = False
+        self.stops_orderly = False
+        self.has_removed = False
         self._faults = ChainFaults(run, course.declared, loses_power=False)
         self._is_cut_off = False
 
@@ -220,6 +224,11 @@ class Legs:
             return False
         return (yield from self.serve(WRITE))
 
+    def remove_values(self) -> Instructions[None]:
+        """Remove an old value and a new one, if the workload can."""
+        if self._clients.can_remove and not self.has_failed():
+            self.has_removed |= yield from self.caller.ask(self.caller.server, REMOVE)
+
     def check(self) -> Instructions[list[str]]:
         """Read all data on each server that takes reads. Return those, or none if data stays missing."""
         if not (yield from self.serve(CHECK)):
@@ -265,18 +274,21 @@ class Legs:
                 yield from self.caller.request(self.caller.server, WRITE)
             yield Proceed(ANSWER_SECONDS, is_limit=True)
         if restarts:
-            yield from self._faults.restart(carrier)
+            yield from self._restart_one(self._faults, carrier)
         yield from earlier.repair()
         self.choose_carrier(returning[0])
         self.caller.server = carrier
         yield from self.run.work(self.course.failover_seconds)
+
+    def _restart_one(self, faults: ChainFaults, server: str) -> Instructions[None]:
+        return faults.stop_orderly(server) if self.stops_orderly else faults.restart(server)
 
     def restart(self, servers: Sequence[str]) -> Instructions[None]:
         """Let those that are away return, and then restart some servers together."""
         yield from self.gather()
         faults = ChainFaults(self.run, self.course.declared, loses_power=self.loses_power)
         if len(servers) == 1:
-            yield from faults.restart(servers[0])
+            yield from self._restart_one(faults, servers[0])
         elif servers:
             yield from faults.begin(
                 [kinds.CRASH.at(one) for one in servers if self.can_restart(one)]

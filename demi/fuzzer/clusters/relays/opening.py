@@ -11,6 +11,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from demi.faults.clusters.load import WRITE
+from demi.faults.clusters.points import FailingCall
 from demi.fuzzer.clusters.cluster_run import ClusterRun
 from demi.fuzzer.clusters.opening import await_work
 from demi.fuzzer.clusters.relays.caller import Filled, Stretch
@@ -44,6 +45,8 @@ class RiskyPairs(NamedTuple):
         victim: The server whose compaction was watched, and which the relays will kill.
         compacting: The pairs that it makes in its first compaction.
         catching_up: The pairs that another server makes when it returns after that compaction.
+        compacting_writes: The writes of the victim's compactions, which a relay can fail.
+        catching_up_writes: Those of the server that returns.
         compacting_again: The pairs of the victim's second compaction, which also has an old snapshot to
             remove. There are none if a relay cannot afford a second one.
     """
@@ -52,6 +55,8 @@ class RiskyPairs(NamedTuple):
     compacting: tuple[Pair, ...] = ()
     catching_up: tuple[Pair, ...] = ()
     compacting_again: tuple[Pair, ...] = ()
+    compacting_writes: tuple[FailingCall, ...] = ()
+    catching_up_writes: tuple[FailingCall, ...] = ()
 
 
 class FillPlan(NamedTuple):
@@ -97,7 +102,10 @@ def open_relay(run: ClusterRun, course: Course) -> Instructions[tuple[Legs, bool
     """
     yield from await_work(run)
     legs = Legs(run, course)
-    return legs, (yield from legs.begin())
+    is_served = yield from legs.begin()
+    if is_served:  # Those that are away keep what is now removed, and the first snapshot lacks it.
+        yield from legs.remove_values()
+    return legs, is_served
 
 
 def fill(legs: Legs, stretches: Sequence[Stretch]) -> Instructions[Filled]:

@@ -93,8 +93,7 @@ def _cut_power(legs: Legs, losses: Sequence[External]) -> Instructions[None]:
 def _list_tears(run: ClusterRun, course: Course, losses: list[External]) -> dict[str, External]:
     """Return the torn write of each server that may get one. Assuming a power loss includes that."""
     # A failure names only its first assumption, which would then be too weak to repeat it.
-    injections = run.executor.recorder.injections
-    has_assumed = any(is_assumed(injection.external) for injection in injections)
+    has_assumed = run.has_assumed_fault()
     tears = {}
     for loss in losses:
         (server,) = loss.nodes

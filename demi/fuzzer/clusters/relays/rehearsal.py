@@ -5,10 +5,19 @@ With that list, no compaction is spent on a kill that cannot come, and a search 
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections import Counter
+from collections.abc import Iterator, Sequence
 
 from demi.faults.clusters.load import WRITE
-from demi.faults.clusters.points import IN_ONE_STEP, IN_TWO_STEPS, RISKY_PAIR, AtDiskCall
+from demi.faults.clusters.points import (
+    COULD_FAIL,
+    IN_ONE_STEP,
+    IN_TWO_STEPS,
+    RISKY_PAIR,
+    AtDiskCall,
+    FailingCall,
+)
+from demi.fuzzer.clusters.cluster_run import ClusterRun
 from demi.fuzzer.clusters.relays.caller import FEW_WRITES, Stretch
 from demi.fuzzer.clusters.relays.legs import PATIENT_FAILOVERS, Legs
 from demi.fuzzer.clusters.relays.opening import SETTLING_SECONDS, FillPlan, Pair, RiskyPairs, fill
@@ -18,6 +27,8 @@ MAX_PAIRS = 6
 """Only the first so many pairs of each list get a kill of their own, since each costs about one run."""
 MAX_STEPS_WITH_PAIR = 2
 """A pair that comes in more steps belongs to ordinary writes."""
+MAX_WRITES = 2
+"""Only the first so many writes of a compaction or a catch-up get an error, since each needs a relay."""
 
 
 class Rehearsal:
@@ -42,8 +53,12 @@ class Rehearsal:
             if compacting := list_compacting_pairs(of_victim):
                 self.pairs = RiskyPairs(server, compacting)
                 break
+        victim = self.pairs.victim or self._plan.compactor
+        counts = Counter(read_calls(run, victim))
+        routine = {call.pattern for call, count in counts.items() if count > MAX_STEPS_WITH_PAIR}
+        writes = _list_rare_writes([*counts], routine)
+        self.pairs = self.pairs._replace(compacting_writes=writes[:MAX_WRITES])
         if self._plan.spare_compactions:
-            victim = self.pairs.victim or self._plan.compactor
             earlier = len(_read_pairs(legs, victim))
             yield from _compact(legs, self._plan.period)
             again = list_compacting_pairs(_read_pairs(legs, victim)[earlier:])
@@ -60,7 +75,12 @@ class Rehearsal:
         yield from legs.caller.serve(WRITE, legs.list_callees(), seconds)
         yield from run.work(SETTLING_SECONDS)
         catching_up = list_catching_up_pairs(_read_pairs(legs, returning), of_victim)
-        self.pairs = self.pairs._replace(catching_up=catching_up)
+        # The first writes belong to its start and to an election, unless a compaction makes them too.
+        own = _list_rare_writes(read_calls(run, returning), routine)
+        received = [*(call for call in writes if call in own), *reversed(own)]
+        self.pairs = self.pairs._replace(
+            catching_up=catching_up, catching_up_writes=(*dict.fromkeys(received),)[:MAX_WRITES]
+        )
 
 
 def _compact(legs: Legs, stretches: Sequence[Stretch]) -> Instructions[None]:
@@ -69,10 +89,27 @@ def _compact(legs: Legs, stretches: Sequence[Stretch]) -> Instructions[None]:
     yield from fill(legs, [FEW_WRITES])
 
 
+def _read_lines(run: ClusterRun, server: str, mark: object = None) -> Iterator[str]:
+    index = run.world.names.index(server)
+    _, _, output = run.session.log.read_since(mark)
+    return (line for node, lines, _ in output if node == index for line in lines)
+
+
+def read_calls(run: ClusterRun, server: str, mark: object = None) -> list[FailingCall]:
+    """Return the writes and syncs that a server's point has listed since a mark of the log, once a step."""
+    lines = _read_lines(run, server, mark)
+    return [FailingCall.from_line(line) for line in lines if line.startswith(COULD_FAIL)]
+
+
+def _list_rare_writes(calls: Sequence[FailingCall], routine: set[str]) -> tuple[FailingCall, ...]:
+    """Return the writes that are not routine, first those whose files the server syncs."""
+    synced = {call.file for call in calls if call.is_sync}
+    rare = (call for call in dict.fromkeys(calls) if not (call.is_sync or call.pattern in routine))
+    return tuple(sorted(rare, key=lambda call: call.file not in synced))
+
+
 def _read_pairs(legs: Legs, server: str) -> list[Pair]:
-    index = legs.run.world.names.index(server)
-    _, _, output = legs.run.session.log.read_since(None)
-    lines = (line for node, lines, _ in output if node == index for line in lines)
+    lines = _read_lines(legs.run, server)
     return [
         Pair(line.removeprefix(beginning), beginning == IN_ONE_STEP)
         for line in lines

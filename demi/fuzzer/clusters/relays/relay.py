@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from demi.core.branching import mark_branch_point
-from demi.core.clusters.guarantees import CATCH_UP, COMPACTION, DURABILITY, RequiredTest
+from demi.core.clusters.guarantees import CATCH_UP, COMPACTION, DURABILITY, REMOVALS, RequiredTest
 from demi.faults.clusters.load import WRITE, quiet_clients
 from demi.faults.clusters.points import AtDiskCall, is_under_way
 from demi.fuzzer.clusters.cluster_run import ClusterRun
@@ -27,6 +27,7 @@ from demi.fuzzer.clusters.relays.rounds import (
     Carrier,
     End,
     Leg,
+    add_listed_faults,
     list_required_tests,
     plan_legs,
 )
@@ -88,7 +89,8 @@ class Relay:
         victim = self._plan.pairs.victim or self._plan.compactor
         legs.choose_carrier(victim or draws.choice(legs.present))
         earlier_carrier = legs.carrier
-        for leg in plan_legs(self._plan, self._turn, draws, can_hand_on=legs.can_hand_on):
+        planned = plan_legs(self._plan, self._turn, draws, can_hand_on=legs.can_hand_on)
+        for leg in add_listed_faults(planned, self._course.declared, self._turn):
             if leg.carrier is Carrier.SAME:
                 legs.choose_carrier(earlier_carrier)
             elif leg.carrier is Carrier.LEADER:
@@ -100,6 +102,7 @@ class Relay:
                 return False
         if legs.can_hand_on:
             return True
+        legs.stops_orderly = False
         yield from legs.restart(legs.present)
         return (yield from self._check(has_restarted=True))
 
@@ -113,11 +116,17 @@ class Relay:
             self._stretches = self._plan.period
         if leg.end is not End.POWER_LOSS:
             yield from self._write([FEW_WRITES])
+            yield from self._remove_values()
+        if leg.splits_request:
+            yield from legs.caller.ask_in_pieces(legs.caller.server, WRITE)
+        if leg.end is End.ORDERLY_STOP:
+            yield from legs.caller.ask(legs.caller.server, WRITE)
         if self._is_carrier_down() and not (yield from self._follow_kill(leg)):
             return False
         if legs.away:
             yield from self._set_point(leg.returning_kill, legs.away[0])
         legs.loses_power = leg.end is End.POWER_LOSS
+        legs.stops_orderly = leg.end is End.ORDERLY_STOP
         return (yield from self._end_leg(leg))
 
     def _set_point(self, point: AtDiskCall | None, server: str) -> Instructions[None]:
@@ -138,6 +147,7 @@ class Relay:
         if not (yield from legs.takes_write()):
             return False
         yield from self._write([FEW_WRITES])
+        yield from self._remove_values()
         return True
 
     # ---- writes
@@ -160,6 +170,11 @@ class Relay:
                 yield from fill(legs, [Stretch(1)])
             if not self._is_carrier_down():
                 yield from self._run.work(SETTLING_SECONDS, self._is_carrier_down)
+
+    def _remove_values(self) -> Instructions[None]:
+        """The removals of one leg follow its compaction, and precede that of the next."""
+        if not self._is_carrier_down():
+            yield from self._legs.remove_values()
 
     def _note_compaction(self) -> None:
         self._has_compacted = True
@@ -198,6 +213,8 @@ class Relay:
         readers = yield from legs.check()
         if self._has_compacted and has_restarted:
             tested.add(COMPACTION)  # The ending of the run reads all data in any case.
+        if legs.has_removed and has_restarted:
+            tested.add(REMOVALS)
         # Another leader might bring the data back, and so hide that this one has lost it.
         if legs.has_failed() or (legs.course.has_leader and legs.sees_loss()):
             return False

@@ -15,7 +15,9 @@ from enum import Enum, auto
 from typing import NamedTuple
 
 from demi.core.clusters.guarantees import CATCH_UP, COMPACTION, RequiredTest
+from demi.faults import kinds
 from demi.faults.clusters.points import ANY_PAIR, RISKY_PAIR, AtDiskCall
+from demi.fuzzer.clusters.chain_faults import DeclaredFaults
 from demi.fuzzer.clusters.relays.opening import FillPlan, Pair, RiskyPairs
 from demi.scheduler.strategies.base import Draws
 
@@ -36,6 +38,8 @@ class End(Enum):
     RESTART = auto()
     """It restarts, unless a kill has just done that."""
     POWER_LOSS = auto()
+    ORDERLY_STOP = auto()
+    """It gets SIGTERM right after a write, before it has learnt that this was committed."""
 
 
 class Carrier(Enum):
@@ -63,6 +67,7 @@ class Leg(NamedTuple):
         returning_kill: The point at which a server is killed that returns at the end of the leg.
         cuts_off: Whether the servers that go away are cut off, and so keep their memory and their open files.
         strands: Whether a leader among those gets writes that it cannot commit.
+        splits_request: Whether its last write arrives in two parts.
     """
 
     end: End
@@ -73,6 +78,7 @@ class Leg(NamedTuple):
     returning_kill: AtDiskCall | None = None
     cuts_off: bool = False
     strands: bool = False
+    splits_request: bool = False
 
     def list_tests(self, *, has_returning: bool) -> Iterator[RequiredTest]:
         """Yield what this leg does for the table of guarantees, once the rest of its relay has passed.
@@ -143,6 +149,23 @@ def plan_legs(plan: FillPlan, turn: int, draws: Draws, *, can_hand_on: bool) -> 
     if turn % 2:
         last.append(_draw_further_leg(plan.pairs, turn // 2, draws))
     return [opening, *rest, *UNDISTURBED_ROUND, *last]
+
+
+def add_listed_faults(legs: list[Leg], declared: DeclaredFaults, turn: int) -> list[Leg]:
+    """Add a leg for each further fault of a target that only a server's own copy can show.
+
+    Elsewhere such a fault hits at no particular moment, and the peers repair what it has done.
+    """
+    added = []
+    if declared.has_kind(kinds.TERMINATE):
+        # A follower has more to lose, since it holds writes that it has confirmed but not applied.
+        carrier = Carrier.LEADER if turn % 3 == 2 else Carrier.RETURNED
+        added.append(Leg(End.ORDERLY_STOP, carrier))
+    if declared.has_kind(kinds.PIECES):
+        added.append(Leg(End.NOTHING, splits_request=True))
+    # Whatever follows a power loss may be only possible.
+    position = len(legs) - (legs[-1].end is End.POWER_LOSS)
+    return [*legs[:position], *added, *legs[position:]]
 
 
 def list_required_tests(pairs: RiskyPairs, *, has_returning: bool) -> set[RequiredTest]:

@@ -6,11 +6,21 @@ After an error a server may exit, or refuse its work. It owes service only after
 from __future__ import annotations
 
 import errno
+from collections.abc import Callable
 from dataclasses import replace
 
+from demi.core.assumptions import SURVIVES_FAILED_WRITE
 from demi.core.errors import EndlessStepError
 from demi.faults.clusters.point_remarks import CUT, REACHED
-from demi.faults.clusters.points import FIRST_START, KILL, NO_SPACE, AtDiskCall, state_facts
+from demi.faults.clusters.points import (
+    FIRST_START,
+    IO_ERROR,
+    KILL,
+    NO_SPACE,
+    AtDiskCall,
+    FailingCall,
+    state_facts,
+)
 from demi.interpose.processes.faults.callers import CallerReader
 from demi.interpose.processes.faults.change_pairs import ChangePairs
 from demi.interpose.processes.faults.points import FRAMES_SHOWN, NodePoint, Stage
@@ -21,15 +31,23 @@ from demi.interpose.processes.preemption.floods import FLOOD
 from demi.interpose.processes.syscalls.disk_calls import read_disk_call, write_part
 from demi.interpose.processes.syscalls.syncs import fail_mapping_sync, fail_sync
 from demi.linux.calls import NAMES
-from demi.linux.disk_calls import MAP, SYNC, DiskCall
+from demi.linux.disk_calls import MAP, SYNC, WRITE, DiskCall
 
 _IN_FIRST_START = "a server is meant to recover from a fault in its very first start"
 
 
 class DiskPoint(NodePoint):
-    def __init__(self, node: ProcessNode, services: ServiceManager, point: AtDiskCall) -> None:
+    def __init__(
+        self,
+        node: ProcessNode,
+        services: ServiceManager,
+        point: AtDiskCall,
+        assume: Callable[[str], None],
+    ) -> None:
         super().__init__(node, services, point.nth)
         self._point = point
+        self._assume = assume
+        self._listed_in_step: dict[FailingCall, int] = {}
         self._cut_write = ""
         self._later_changes = 0
         self._progress = (0, 0)
@@ -47,11 +65,27 @@ class DiskPoint(NodePoint):
         if (call := read_disk_call(thread)) is None:
             return None
         point = self._point
+        if point.only_lists:
+            self._list_call(call)
         if self._pairs is not None:
             self._calls_left -= self._pairs.makes_new_pair(call, self._node.time.step_began)
+        elif point.is_relayed:
+            can_fail = call.can_fail and (call.needs_room or point.effect != NO_SPACE)
+            self._calls_left -= can_fail and call.pattern == point.call
+            call = call.cut_in_half()
         elif call.pattern == point.call or (point.starts_anew and point.call.startswith(call.kind)):
             self._calls_left -= 1
         return None if self._calls_left else call
+
+    def _list_call(self, call: DiskCall) -> None:
+        """Log a write or a sync once in each step. A full disk still takes a write into reserved space."""
+        if call.kind not in (WRITE, SYNC) or not call.can_fail:
+            return
+        failing = FailingCall(call.pattern, NO_SPACE if call.needs_room else IO_ERROR)
+        step = self._node.time.step_began
+        if self._listed_in_step.get(failing) != step:
+            self._listed_in_step[failing] = step
+            self._log(failing.to_line())
 
     def _find_later_victim(self, thread: Thread) -> DiskCall | None:
         """Return the rest of a write that was cut, or the change that the kill is to precede."""
@@ -71,7 +105,8 @@ class DiskPoint(NodePoint):
         tracee = thread.tracee
         effect = self._point.effect
         is_first = not self.is_reached
-        is_cut = is_first and effect == NO_SPACE and call.fitting_bytes > 0
+        may_cut = effect == NO_SPACE or self._point.is_relayed
+        is_cut = is_first and may_cut and call.fitting_bytes > 0
         if is_first:
             self._note_arrival(thread, call, is_cut)
         if effect == KILL or not (is_first or self._is_rest_of_write(call)):
@@ -93,6 +128,8 @@ class DiskPoint(NodePoint):
     def _note_arrival(self, thread: Thread, call: DiskCall, is_cut: bool) -> None:
         node = self._node
         self._stage = Stage.FAILED
+        if self._point.is_relayed and self._point.assumed:
+            self._assume(SURVIVES_FAILED_WRITE)
         stack = CallerReader(with_lines=True).read(thread)
         # A new start may have other names.
         point = replace(self._point, call=call.pattern)
@@ -122,7 +159,7 @@ class DiskPoint(NodePoint):
         point = self._point
         if point.phase == FIRST_START:
             return _IN_FIRST_START
-        if not point.assumed:
+        if not point.assumed or point.is_relayed:  # The world knows the assumption of a relay.
             return ""
         fault = "disk_full" if point.effect == NO_SPACE else "disk_error"
         return f'a server is meant to survive {point.effect}; faults=["{fault}", ...] states that'

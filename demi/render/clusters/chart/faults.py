@@ -14,6 +14,7 @@ from demi.core.locations import WORKLOAD_CLIENT
 from demi.faults import kinds
 from demi.faults.arguments import action_of, arguments_of, duration_of
 from demi.faults.clusters.actions import ActionRun, ActionTracker
+from demi.faults.clusters.load import REMOVE
 from demi.faults.in_force import ends
 from demi.faults.kinds import FaultKind, Role
 from demi.faults.recognize import kind_of_entry
@@ -216,11 +217,8 @@ def _describe_input(entry: Entry) -> str:
         return "a burst of further clients begins"
     if entry.name.label == REQUEST:
         arguments = arguments_of(entry.external())
-        what = (
-            "reads all data"
-            if arguments.get("kind") == CHECK
-            else f"begins one {arguments.get('kind')}"
-        )
+        kind = str(arguments.get("kind"))
+        what = {CHECK: "reads all data", REMOVE: "removes values"}.get(kind, f"begins one {kind}")
         return f"a further client of {arguments.get('server')} {what}"
     if entry.name.label == QUIET:
         seconds = arguments_of(entry.external()).get("seconds")

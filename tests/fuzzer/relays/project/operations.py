@@ -22,12 +22,20 @@ def write(client, key, value):
     call(client, "put", key, value)
 
 
+def delete(client, key):
+    call(client, "delete", key)
+
+
 def read_key(client, key):
     return next(iter(call(client, "get", key)), None)
 
 
 def add(client, value):
     call(client, "add", "all", value)
+
+
+def discard(client, value):
+    call(client, "discard", "all", value)
 
 
 def read_all(client):

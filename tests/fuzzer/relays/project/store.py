@@ -9,9 +9,12 @@ import json
 import os
 import random
 import select
+import signal
 import socket
 import sys
 import time
+from contextlib import nullcontext, suppress
+from itertools import takewhile
 
 WORDS = dict(word.partition("=")[::2] for word in open(sys.argv[1]).read().split())  # noqa: SIM115
 ME, *ALL = sys.argv[2:]
@@ -35,6 +38,11 @@ def save(name, text, *, syncs=True, in_place=False):
     os.close(folder)
 
 
+def ignoring_errors(mistake):
+    """Without its mistake, the server stops on an error."""
+    return suppress(OSError) if mistake in WORDS else nullcontext()
+
+
 def load(name, default):
     if not os.path.exists(name):
         return default
@@ -47,6 +55,10 @@ def perform(data, verb, key, value):
         data[key] = [value]
     elif verb == "add":
         data.setdefault(key, []).append(value)
+    elif verb == "delete":
+        data.pop(key, None)
+    elif verb == "discard" and value in data.get(key, ()):
+        data[key].remove(value)
     elif verb == "take" and data.get(key):
         return data[key].pop(0)
     return None
@@ -76,6 +88,8 @@ class Server:
         with open("log", "a+") as file:
             file.seek(0)
             *whole, _ = file.read().partition("\0")[0].split("\n")  # A torn write leaves zeros.
+        if "write_error_ignored" in WORDS:  # It ends the log at a record that it cannot read.
+            whole = takewhile(lambda line: line.count("[") == 1, whole)
         lines = [*map(json.loads, whole)]
         for index, *entry in lines:
             if index == self.base and entry[0] != self.base_term:
@@ -89,17 +103,26 @@ class Server:
         self.file = open("log", "a")  # noqa: SIM115
 
     def rewrite_log(self):
-        save("log", self.format(self.base + 1, self.entries))
+        entries = self.entries
+        if "removals_dropped" in WORDS:
+            entries = [
+                [one[0], "nothing", "", 0] if one[1] in ("delete", "discard") else one
+                for one in entries
+            ]
+        save("log", self.format(self.base + 1, entries))
 
     def format(self, first, entries):
         return "".join(json.dumps([index, *one]) + "\n" for index, one in enumerate(entries, first))
 
     def add(self, first, entries):
         self.entries[first - self.base - 1 :] = entries
-        self.file.write(self.format(first, entries))
-        self.file.flush()
+        data = self.format(first, entries).encode()
+        with ignoring_errors("write_error_ignored"):
+            while data:
+                data = data[os.write(self.file.fileno(), data) :]
         if "no_sync" not in WORDS:
-            os.fsync(self.file.fileno())
+            with ignoring_errors("sync_error_ignored"):
+                os.fsync(self.file.fileno())
         if "rotates" in WORDS:
             self.write_diary(entries)
 
@@ -125,12 +148,21 @@ class Server:
                 if "old_snapshot_removed" in WORDS and os.path.exists("snapshot"):
                     os.remove("snapshot")
                 in_place = ("in_place" if is_own else "install_in_place") in WORDS
-                save("snapshot", json.dumps(snapshot), syncs=syncs, in_place=in_place)
+                with ignoring_errors(
+                    "snapshot_error_ignored" if is_own else "install_error_ignored"
+                ):
+                    save("snapshot", json.dumps(snapshot), syncs=syncs, in_place=in_place)
             self.entries = [] if "tail_dropped" in WORDS else entries
             self.rewrite_log()
             self.entries = entries
             if not (is_own and "log_not_reopened" in WORDS):
                 self.file = open("log", "a")  # noqa: SIM115
+
+    def stop_with_snapshot(self, *_):
+        """The snapshot claims the entries that have not been applied yet."""
+        snapshot = [self.last(), self.term_at(self.last()), json.dumps(self.data)]
+        self.use_snapshot(snapshot, [], is_own=True)
+        sys.exit(0)
 
     # ---- replication
 
@@ -276,14 +308,14 @@ class Server:
 
 
 def reply(client, value=None, error=""):
-    try:  # noqa: SIM105
+    with suppress(OSError):
         client.sendall(json.dumps([error, value]).encode() + b"\n")
-    except OSError:
-        pass
 
 
 def main():
     server = Server()
+    if "stop_skips" in WORDS:
+        signal.signal(signal.SIGTERM, server.stop_with_snapshot)
     listener = socket.create_server(("", 7001))
     sockets = [server.network, listener]
     while True:
