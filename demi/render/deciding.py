@@ -31,7 +31,7 @@ from demi.faults.sentences import held_place
 from demi.render.cells import brief
 from demi.render.client_story import disturbances, has_connection_fault
 from demi.render.clusters.chart.jobs import find_job
-from demi.render.clusters.code_leads import find_code_lead
+from demi.render.clusters.code_leads import find_code_lead, find_place_of_copies
 from demi.render.clusters.sequence import describe_step
 from demi.render.clusters.value_story import cited_values
 from demi.render.crashes import name_failed_node
@@ -95,6 +95,7 @@ def choose_deciding_step(trace: Trace, sites: Sequence[Site]) -> DecidingStep | 
         lambda: find_wait_after_cancellation(trace, sites),
         lambda: find_reacting_line(trace, sites),
         lambda: _interruption(trace, sites),
+        lambda: find_place_of_copies(trace),
         lambda: find_code_lead(trace),
         lambda: find_last_progress(trace),
         lambda: _tested_step(trace),

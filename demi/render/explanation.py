@@ -59,7 +59,7 @@ from demi.render.sites import (
     statement_steps,
 )
 from demi.render.timeline import Story, story_of
-from demi.trace.clusters.copies import copies_of, find_short_answer
+from demi.trace.clusters.copies import copies_of
 from demi.trace.clusters.sequence import sequence_of
 from demi.trace.locations import (
     LOCATIONS,
@@ -267,9 +267,7 @@ class Explanation:
             facts += list_fault_point(violation)
         else:  # The story tells the most of it.
             facts += list_copy_facts(self.trace)
-            is_answered = find_short_answer(self.trace) is not None
-            lead = self._list_lead(self.chart)
-            facts += with_priority(lead, Priority.DETAIL) if is_answered else lead
+            facts += self._list_lead(self.chart)
             facts += self._list_needs()
             facts += list_fault_point(violation)
             facts += with_priority(self._list_evidence(violation), Priority.DETAIL)

@@ -68,6 +68,12 @@ def test_the_function_at_fault_is_named_first(edits, rule, function):
     place = copies.places[0]
     assert (copies.rule, place.frames[0].function) == (rule, function)
     assert ("cannot see into" in copies.limit) == (edits is COMPRESSED)
+    deciding = Explanation(trace).deciding
+    assert (deciding.step, deciding.basis, deciding.line.function) == (
+        place.step,
+        "copies",
+        function,
+    )
     step = str(place.step)
     assert suggest_watch_options(trace)[:6] == ["--node", "n1", "--from", step, "--to", step]
     assert digest(with_footer_key(trace, COPIES, [])) == digest(trace)

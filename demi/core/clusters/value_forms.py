@@ -25,7 +25,7 @@ def shows_value(value: int, data: bytes) -> bool:
     return any(form.search(data) for form in _compile_forms(value))
 
 
-@lru_cache(64)
+@lru_cache(256)
 def _compile_forms(value: int) -> list[re.Pattern[bytes]]:
     """Each form begins with a literal, for which a pattern is searched many times faster."""
     text, big_endian, little_endian, *_ = list_encodings(value)

@@ -29,6 +29,9 @@ from demi.core.clusters.sightings import (
 from demi.core.locations import CodePoint
 from demi.faults.clusters.leader_terms import Term
 
+UNSEEN = "unseen"
+"""The rule for a server into whose files demi cannot see."""
+
 
 class Look(NamedTuple):
     """What a server does at a moment that is worth reading, and the stack of its call on a file."""
@@ -59,7 +62,10 @@ def _last(sightings: Sequence[Sighting]) -> Sighting | None:
 class CopyJudge:
     """Applies the rules to the log of one value, whose sightings are in order."""
 
-    def __init__(self, log: ValueLog, servers: Sequence[str], terms: Sequence[Term]) -> None:
+    def __init__(
+        self, log: ValueLog, servers: Sequence[str], terms: Sequence[Term], *, is_minimized: bool
+    ) -> None:
+        self._is_minimized = is_minimized
         self._log = log
         self._servers = servers
         self._terms = terms
@@ -210,7 +216,16 @@ class CopyJudge:
         has_copy = self._find_files(sender, order).written
         if not has_copy and (verdict := self._explain_server(sender, order)):
             return verdict._replace(sentence=f"{verdict.sentence}; {text}")
-        looks = [Look(f"sends that message to {message.at.node}", message.sent)]
+        receiver = message.at.node
+        looks = [Look(f"sends that message to {receiver}", message.sent)]
+        heard = self._list(sender, GETS, HEARS, until=order)
+        request = _last([one for one in heard if one.other == receiver])
+        if rule == "leader" and request and request.at.turn != message.sent.turn:
+            # The vote has been decided here, and has then waited for a connection or a sync.
+            looks.insert(0, _look_at(f"last hears from {receiver} before that", request))
+        if has_copy and (restart := self._find_silent_restart(sender, order)):
+            # A restart that the minimizer has kept is needed for the failure.
+            looks.insert(0 if self._is_minimized else len(looks), self._look_at_restart(restart))
         looks.append(_look_at("gets that message", message))
         return Verdict(rule, f"{text}, which had got it", looks)
 
@@ -229,7 +244,7 @@ class CopyJudge:
         text = f"{node} had not been seen to get it, and answered after a message from"
         verdict = self._explain_sender("behind", text, last)
         if verdict is not None and verdict.rule == "behind":
-            return verdict._replace(looks=[*looks, verdict.looks[0]])
+            return verdict._replace(looks=[*looks, *verdict.looks])
         return verdict
 
     def _explain_server(self, node: str, until: float) -> Verdict | None:
@@ -264,7 +279,9 @@ class CopyJudge:
         text += f", by `{loss.other}`" if loss.other else ""
         looks = [_look_at("destroys it", loss)]
         message = _last(self._list(node, GETS, HEARS, until=loss.at.order))
-        if message and message.at.turn == loss.at.turn and message.other in self._servers:
+        is_ordered = message and message.at.turn == loss.at.turn and message.other in self._servers
+        # A server that has the value itself is no reason to drop it.
+        if message and is_ordered and not self._find_files(message.other, loss.at.order).written:
             text += f", on a message from {message.other}"
         elif restart := self._find_silent_restart(node, loss.at.order):
             text = f"{self._describe_restart(restart, until)}; it {text.removeprefix(f'{node} ')}"
@@ -301,12 +318,12 @@ class CopyJudge:
         text = (
             f"{node} had it before its restart at {_time_of(restart)}, and has not served it since"
         )
-        return Verdict("unseen", text, [self._look_at_restart(restart)])
+        return Verdict(UNSEEN, text, [self._look_at_restart(restart)])
 
     def _find_silent_restart(self, node: str, until: float) -> Sighting | None:
         """Return the first restart since a server has first written the value, and has last served it."""
         first = self._list_writes(node, until) or self._list(node, GETS)
-        known = *first[:1], *self._list(node, SERVES, until=until)
+        known = *first[:1], *self._list(node, SERVES)
         after = max((one.at.order for one in known), default=-1)
         return next(iter(self._list(node, STARTS, after=after, until=until)), None)
 

@@ -7,10 +7,22 @@ from itertools import groupby
 
 from demi.render.clusters.sequence import describe_step
 from demi.render.sites import bare_place
+from demi.trace.clusters.copies import find_short_answer
 from demi.trace.clusters.sequence import StepCode, sequence_of
 from demi.trace.deciding import BASES, Basis, DecidingStep
 from demi.trace.locations import bare_function
 from demi.trace.model import Trace
+
+
+def find_place_of_copies(trace: Trace) -> DecidingStep | None:
+    """The copies of the value at issue lead to an event with few lines."""
+    if (place := find_short_answer(trace)) is None:
+        return None
+    event = trace.entries[place.step - 1].id
+    frames = place.stack or (place.frames[0],)
+    return DecidingStep(
+        place.step, event, "copies", f"{place.node} {place.what}", place.node, frames
+    )
 
 
 def find_code_lead(trace: Trace, step: int = 0) -> DecidingStep | None:

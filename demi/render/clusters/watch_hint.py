@@ -7,7 +7,7 @@ from pathlib import PurePosixPath
 
 from demi.render.cause import find_sites_and_step
 from demi.render.clusters.chart.model import chart_of
-from demi.trace.clusters.copies import copies_of, find_short_answer
+from demi.trace.clusters.copies import copies_of
 from demi.trace.locations import SourceLine, bare_function
 from demi.trace.model import Trace
 
@@ -20,7 +20,7 @@ def suggest_watch_options(trace: Trace) -> list[str]:
     if chart_of(trace) is None:
         return []
     lead = find_sites_and_step(trace).deciding
-    if find_short_answer(trace) is None and lead and lead.basis == "unusual" and lead.line:
+    if lead and lead.basis == "unusual" and lead.line:
         return _list_options(lead.node, lead.step, lead.line)
     places = (place for copies in copies_of(trace)[:1] for place in copies.places[:1])
     for place in (place for place in places if place.frames):

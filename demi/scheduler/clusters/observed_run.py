@@ -17,7 +17,7 @@ from demi.core.locations import CodePoint, SupportsCodeWatch, is_of_transport_li
 from demi.core.world import Step, World, supports
 from demi.faults.clusters.leader_terms import Term, find_terms
 from demi.history.clusters.copy_rows import list_changes
-from demi.history.clusters.copy_verdict import CopyJudge, Look
+from demi.history.clusters.copy_verdict import UNSEEN, CopyJudge, Look
 from demi.scheduler.execute import Recording, Subject, execute
 from demi.scheduler.outcome import Observers
 from demi.scheduler.replay import StepCallback, StrictReplay, nothing, verdict_divergence
@@ -84,17 +84,27 @@ class RunObserver:
         # A read should have returned the latest acknowledged value, so the loss of that says the most.
         logs = sorted(self._copies.logs, key=lambda log: (log.write.status != OK, -log.write.ended))
         terms = find_terms(trace.entries, trace.header.nodes, trace.header.effects)
-        described = [describe_copies(self._copies, log, self._evidence, terms) for log in logs]
+        described = [
+            describe_copies(
+                self._copies, log, self._evidence, terms, is_minimized=bool(trace.header.parent)
+            )
+            for log in logs
+        ]
         described.sort(key=lambda copies: not copies.rule)
         return redact_trace(with_footer_key(trace, COPIES, described))
 
 
 def describe_copies(
-    watcher: CopyWatcher, log: ValueLog, evidence: Evidence, terms: Sequence[Term]
+    watcher: CopyWatcher,
+    log: ValueLog,
+    evidence: Evidence,
+    terms: Sequence[Term],
+    *,
+    is_minimized: bool = False,
 ) -> Copies:
     """Return the rows of a value, with a sentence and places if the wrong call is about that value."""
     log.sightings.sort(key=lambda one: one.at.order)  # A response is recognized when it arrives.
-    judge = CopyJudge(log, watcher.servers, terms)
+    judge = CopyJudge(log, watcher.servers, terms, is_minimized=is_minimized)
     acks = (one.at for one in log.sightings if one.kind == ACKNOWLEDGES)
     is_due = log.asked is not None and any(ack.order < log.asked.order for ack in acks)
     is_owed = evidence.symptom == MISSING or evidence.expected == str(log.value) or is_due
@@ -109,7 +119,7 @@ def describe_copies(
         own = (one for one in log.sightings if one.at.node == node)
         changes = list_changes(own, is_returned=log.is_returned, trusts_files=not log.file_limit)
         rows[node] = (*changes,)
-    limit = _describe_limit(log, len(watcher.servers))
+    limit = _describe_limit(log, len(watcher.servers), verdict.rule if verdict else UNSEEN)
     if verdict is None:
         return Copies(log.value, rows, limit=limit)
     looks = {look.at.turn: look for look in reversed(verdict.looks)}
@@ -117,11 +127,11 @@ def describe_copies(
     return Copies(log.value, rows, verdict.rule, verdict.sentence, limit, (*places,))
 
 
-def _describe_limit(log: ValueLog, servers: int) -> str:
+def _describe_limit(log: ValueLog, servers: int, rule: str) -> str:
     limits = [log.file_limit] if log.file_limit else []
-    # What a server hides while it has a visible copy changes nothing.
+    # What a server hides while it has a visible copy changes nothing, and no other rule rests on that.
     hidden = (one for one in log.sightings if one.files.hidden and not one.files.written)
-    if not limits and (first := next(hidden, None)):
+    if rule == UNSEEN and not limits and (first := next(hidden, None)):
         limits.append(f"demi cannot see into {first.files.hidden} of {first.at.node}")
     if servers > 1 and not log.sees_messages:
         limits.append("no message between the servers shows any written value")
@@ -134,7 +144,7 @@ def _locate(look: Look, watcher: CopyWatcher) -> Place:
     by_function = defaultdict[tuple[str, str], list[CodePoint]](list)
     for line in dict.fromkeys(watcher.lines.get(look.at.turn, ())):
         if not is_of_transport_library(line.path):
-            by_function[line.path, line.function].append(line)
+            by_function[line.path, line.function.partition(".func")[0]].append(line)
 
     def rank(lines: Sequence[CodePoint]) -> tuple[bool, bool, float]:
         """The project's own code comes first, and then that with the most lines which seldom run."""

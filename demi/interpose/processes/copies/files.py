@@ -10,6 +10,7 @@ import os
 import re
 from collections.abc import Collection, Iterable, Mapping
 from contextlib import suppress
+from itertools import islice
 from typing import NamedTuple
 
 from demi.core.clusters.sightings import Files
@@ -22,6 +23,8 @@ MAX_DISK_BYTES = 256 << 20
 """The files of a server stay in memory, so a larger disk is not searched."""
 MAX_READ_BYTES = 1 << 30
 """Reading so much of one server takes a few seconds. Each look at a file counts as a block at least."""
+MAX_WITNESS_BYTES = 1 << 20
+"""Each witness takes a pass over the new bytes, so a large change gets only the latest ones."""
 RECENT_FILES = 16
 """The latest files are read even if their times and sizes are the same, since a write through a mapping,
 or a second one within a tick of the kernel's clock, changes neither."""
@@ -110,7 +113,7 @@ class DiskSearch:
     """Keeps track of which files of one server have one value. It begins before the value is written."""
 
     def __init__(self, value: int, older: Collection[int], files: Mapping[str, File]) -> None:
-        """`older` are the last values that were acknowledged before."""
+        """`older` are the last values that were acknowledged before, the latest first."""
         self._value = value
         self.older = older
         self._searched = {name: _Searched(file.data) for name, file in files.items()}
@@ -156,7 +159,8 @@ class DiskSearch:
         is_too_plain = self._shows_values and not dense.search(new)
         # A server that rewrites a file compacts its older values first.
         witnesses = (*self.older, *recent) if kept or not before.has_value else self.older
-        return _Searched(data, is_hidden=not (is_too_plain or shows_any(witnesses, new)))
+        latest = islice(dict.fromkeys(witnesses), 1 + MAX_WITNESS_BYTES // len(new))
+        return _Searched(data, is_hidden=not (is_too_plain or shows_any(latest, new)))
 
     def _is_synced(self, name: str, content: Content | None) -> bool:
         if content is None:

@@ -11,7 +11,7 @@ import os
 from collections import Counter, defaultdict, deque
 from collections.abc import Collection
 from contextlib import suppress
-from itertools import count
+from itertools import count, islice
 from typing import Any, Protocol
 
 from demi.core.clusters import sightings as kinds
@@ -41,8 +41,8 @@ from demi.interpose.processes.syscalls.disk_calls import read_disk_call
 from demi.linux.calls import numbers_of
 from demi.linux.disk_calls import is_data
 
-WITNESSES = 6
-"""So many other values are looked for. A snapshot of registers has only the latest one of each key."""
+WITNESSES = 20
+"""So many other values are looked for. A snapshot has only the latest one of each of a fill's 16 keys."""
 RARE_TURNS = 3
 """After so many turns, a line is routine, and is reported only while a cited call is pending."""
 BREAKPOINTS_PER_CALL = 10_000
@@ -163,8 +163,8 @@ class CopyWatcher:
         peer = self._world.kernel.hosts[event[2]].name
         is_from_server = peer in self._servers
         sent = self._sent.pop(event, None)
-        if is_from_server and not self._sees_messages:
-            self._sees_messages = any(shows_value(value, data) for value in self._recent)
+        if is_from_server and not self._sees_messages:  # Servers pass on the latest values.
+            self._sees_messages = any(shows_value(value, data) for value in islice(self._recent, 2))
         for log in self.logs if data else ():
             link = log.value, peer, host.name
             stream = self._tails.get(link, b"") + data  # Two packets may each have a part of it.
@@ -191,7 +191,7 @@ class CopyWatcher:
         for log in self.logs if is_cited else ():
             log.asked = self._now(self._world.kernel.hosts[self._world.current.event[1]])
         for value in _list_values(call):
-            self._recent.append(value)
+            self._recent.appendleft(value)
             if value in self._values and all(log.value != value for log in self.logs):
                 self._begin_log(ValueLog(value, call, sees_messages=self._sees_messages))
                 is_cited = True
@@ -212,7 +212,7 @@ class CopyWatcher:
             self._searches[log.value, name] = DiskSearch(log.value, [*self._acknowledged], files)
 
     def _end_call(self, call: Call, response: Moment | None) -> None:
-        self._acknowledged += _list_values(call)
+        self._acknowledged.extendleft(_list_values(call))
         is_wrong = CitedCall.of(call) == self._wrong
         returned = parse_ranges(call.response) if self.logs else []
         for log in self.logs:
