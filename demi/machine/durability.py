@@ -66,7 +66,8 @@ def list_lost_pages(
     """Yield the offset of each page in a range that a failed sync loses, and what it holds afterwards.
 
     Linux marks such a page as clean. No later sync writes it, and it can be evicted at any moment, which
-    here is at once. Only a program that writes the data again gets it onto the disk.
+    here is at once. A program that goes on has to write the data again. One that stops before its next sync
+    finds it still cached at its restart; see `SyncedFiles.refill_cache`.
     """
     start, end = widen_to_pages(start, end, written.size)
     pages = {

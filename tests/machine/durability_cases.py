@@ -203,7 +203,13 @@ CASES_WITH_ERRORS = {
         [*FAILED_SYNC, WORKS, f"save(D + 'a', 'c' * {PAGE})", PLAIN],
         [{"a": fill("a", "\0", "c")}],
     ),
-    "writing them again does": Case(
+    "a program that stops on the error can still read them": Case(
+        FAILED, [*FAILED_SYNC, WORKS, demi.crash("n1")], [{"a": fill("a", "b")}]
+    ),
+    "one that has synced again cannot": Case(
+        FAILED, [*FAILED_SYNC, WORKS, "sync(D + 'a')", demi.crash("n1")], [{"a": fill("a", "\0")}]
+    ),
+    "writing them again saves them": Case(
         FAILED,
         [*FAILED_SYNC, WORKS, f"write(D + 'a', 'b' * {PAGE}, 0, at={PAGE}); sync(D + 'a')", PLAIN],
         [{"a": fill("a", "b")}],
