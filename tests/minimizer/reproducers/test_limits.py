@@ -7,6 +7,7 @@ import pytest
 
 from demi.cli.main import perform
 from demi.engine import time_limit
+from demi.engine.clusters.point_exploration import PointExploration
 from demi.engine.events import MinimizeProgress
 from demi.engine.loading.project import Project
 from demi.engine.searching.collector import FindingCollector
@@ -115,3 +116,12 @@ def test_a_failure_that_the_time_limit_keeps_from_being_recorded_is_no_pass(
     assert perform(words.split()) == 5
     text = " ".join(capsys.readouterr().out.split())
     assert "the time ran out before it was recorded" in text and "--seed 1 -n 1" in text
+
+
+def test_an_exploration_without_the_time_to_record_its_failure_is_no_pass(
+    found, monkeypatch, end_overtime, capsys
+):
+    monkeypatch.chdir(found.folder)
+    monkeypatch.setattr(PointExploration, "record", end_overtime)
+    assert perform(["explore", "target.py", "-j", "1", "--max-time", "1h"]) == 5
+    assert "stopped before it was recorded" in " ".join(capsys.readouterr().out.split())
