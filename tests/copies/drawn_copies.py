@@ -18,7 +18,7 @@ from pathlib import Path
 from types import SimpleNamespace
 
 from demi.core.clusters.client_lines import format_ranges
-from demi.core.clusters.evidence import MISSING, CitedCall, Evidence
+from demi.core.clusters.evidence import MISSING, WRONG_RESULT, CitedCall, Evidence
 from demi.core.events import Kind
 from demi.core.world import Step
 from demi.faults import kinds
@@ -300,7 +300,8 @@ class DrawnRun:
             reader, f'{reader.name}+ read() ok: "{format_ranges(reader.memory)}"', "answers"
         )
         (log,) = self.watcher.logs
-        return describe_copies(self.watcher, log, Evidence(MISSING), ())
+        symptom = WRONG_RESULT if self.mistake == "local read" else MISSING
+        return describe_copies(self.watcher, log, Evidence(symptom), ())
 
     # ---- the truth
 
@@ -363,6 +364,11 @@ class DrawnRun:
             ),
             rf"(n\d) acknowledged it {at}, before (.*) had been seen to get it.*": lambda node, turn, who: (
                 self.did(turn, node, "acknowledges") and self.mistake in ("early ack", "local read")
+            ),
+            rf"(n\d) acknowledged it {at}, without hearing from any server since the write began": (
+                lambda node, turn: (
+                    self.did(turn, node, "acknowledges") and not self.has_heard(node, begun)
+                )
             ),
             rf"(a crash|a power loss) {at} took the copy of (n\d)(, which it had not written)?": (
                 lambda fault, turn, node, unwritten: (

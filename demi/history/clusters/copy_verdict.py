@@ -101,8 +101,8 @@ class CopyJudge:
         )
         return bool(senders) and not (is_only_proxy and not self._list(node, WRITES_DELETED))
 
-    def explain_missing(self) -> Verdict | None:
-        """Say why the wrong response lacks the value."""
+    def explain_missing(self, *, is_lasting: bool) -> Verdict | None:
+        """Say why the wrong response lacks the value. A loss that `is_lasting` is no matter of one read."""
         if (answer := self._answer) is None:
             return None
         node = answer.at.node
@@ -113,7 +113,7 @@ class CopyJudge:
                 return verdict
         if self._has_had(node, until):
             return self._explain_server(node, until)
-        return self._explain_lag(answer)
+        return self._explain_lag(answer, is_lasting=is_lasting)
 
     def explain_unexpected(self) -> Verdict | None:
         """Say from where the server last took the value that it should not have returned."""
@@ -178,12 +178,17 @@ class CopyJudge:
         # A server that had it by the time of its answer has lost it for another reason.
         is_responder_behind = not self._has_had(answer.at.node, answer.at.order)
         is_dropped = any(self._has_lost(node, answer.at.order) for node in self._servers)
-        if not (is_minority and self._log.sees_messages and (is_responder_behind or is_dropped)):
+        if not (is_minority and (is_responder_behind or is_dropped)):
             return None
-        if answer.at.node not in lacking and not is_dropped:
+        text = f"{ack.at.node} acknowledged it at {_time_of(ack)}"
+        heard = self._list(ack.at.node, GETS, HEARS, until=ack.at.order)
+        if self._log.sees_messages:
+            text += f", before {_join(lacking)} had been seen to get it from a server"
+        elif any(one.other in self._servers for one in heard):
             return None
-        text = f"{ack.at.node} acknowledged it at {_time_of(ack)}, before {_join(lacking)} had been seen"
-        return Verdict("unsent ack", f"{text} to get it from a server", [self._look_at_ack(ack)])
+        else:
+            text += ", without hearing from any server since the write began"
+        return Verdict("unsent ack", text, [self._look_at_ack(ack)])
 
     def _has_lost(self, node: str, until: float) -> bool:
         return bool(self._list_writes(node, until)) and not self._find_files(node, until).written
@@ -229,7 +234,7 @@ class CopyJudge:
         looks.append(_look_at("gets that message", message))
         return Verdict(rule, f"{text}, which had got it", looks)
 
-    def _explain_lag(self, answer: Sighting) -> Verdict | None:
+    def _explain_lag(self, answer: Sighting, *, is_lasting: bool) -> Verdict | None:
         node = answer.at.node
         heard = self._list(node, GETS, HEARS, until=answer.at.order)
         last = _last([one for one in heard if one.other in self._servers])
@@ -237,7 +242,7 @@ class CopyJudge:
         text = f"{node} answered at {_time_of(answer)} without hearing from any server since the"
         if last is None:
             return Verdict("alone", f"{text} write", looks) if self._servers[1:] else None
-        if self._log.asked and last.at.order < self._log.asked.order:
+        if not is_lasting and self._log.asked and last.at.order < self._log.asked.order:
             return Verdict("alone", f"{text} request", looks)
         if not self._log.sees_messages:
             return None

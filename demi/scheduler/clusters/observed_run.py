@@ -113,7 +113,7 @@ def describe_copies(
     if log.is_returned and is_unwanted:
         verdict = judge.explain_unexpected()
     elif not log.is_returned and is_owed and evidence.symptom != ISOLATION:
-        verdict = judge.explain_missing()
+        verdict = judge.explain_missing(is_lasting=evidence.symptom == MISSING)
     rows = {}
     for node in watcher.servers:
         own = (one for one in log.sightings if one.at.node == node)

@@ -107,6 +107,8 @@ class _Searched(NamedTuple):
     data: bytes = b""
     has_value: bool = False
     is_hidden: bool = False
+    plain_bytes: int = 0
+    """Those at its end that have no witness, and are so far too plain to hold a value."""
 
 
 class DiskSearch:
@@ -149,7 +151,7 @@ class DiskSearch:
             return _Searched(data, has_value=True)
         if before.data.startswith(data):
             return _Searched(data, is_hidden=before.is_hidden)
-        new = data[kept:]
+        new = data[kept - before.plain_bytes :] if kept else data
         is_among_digits = str(self._value).encode() in data[overlap:]
         intervals = _INTERVAL.findall(data, overlap)
         is_in_interval = any(int(first) < self._value < int(last) for first, last in intervals)
@@ -160,7 +162,9 @@ class DiskSearch:
         # A server that rewrites a file compacts its older values first.
         witnesses = (*self.older, *recent) if kept or not before.has_value else self.older
         latest = islice(dict.fromkeys(witnesses), 1 + MAX_WITNESS_BYTES // len(new))
-        return _Searched(data, is_hidden=not (is_too_plain or shows_any(latest, new)))
+        if shows_any(latest, new):
+            return _Searched(data)
+        return _Searched(data, is_hidden=not is_too_plain, plain_bytes=len(new))
 
     def _is_synced(self, name: str, content: Content | None) -> bool:
         if content is None:
