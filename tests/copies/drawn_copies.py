@@ -318,7 +318,8 @@ class DrawnRun:
         return any(state[node][0] for state in self.states[1 : int(turn) + 1])
 
     def has_lost(self, turn, node, file):
-        return file in self.holds(int(turn) - 1, node) - self.holds(turn, node)
+        lost = self.holds(int(turn) - 1, node) - self.holds(turn, node)
+        return {*re.split(", | and ", file)} <= lost
 
     def find_turn(self, what):
         return max(turn for turn, _, other in self.facts if other == what)
@@ -378,10 +379,10 @@ class DrawnRun:
                     and not (unwritten and self.has_written_by(turn, node))
                 )
             ),
-            rf"a power loss {at} took the copy of (n\d) in (\w+), which was not synced": (
+            rf"a power loss {at} took the copy of (n\d) in (.+), which was not synced": (
                 lambda turn, node, file: self.has_lost(turn, node, file) and is_gone(turn, node)
             ),
-            rf"(n\d|it) destroyed its copy in (\w+) {at}(?:, on a message from (n\d))?": (
+            rf"(n\d|it) destroyed its copy in (.+) {at}(?:, on a message from (n\d))?": (
                 lambda node, file, turn, peer: (
                     self.has_lost(turn, reader, file)
                     and is_gone(turn, reader)

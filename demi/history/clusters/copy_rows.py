@@ -29,6 +29,7 @@ def list_changes(
     """Yield the first sighting of each kind after a start, and each change in the safety of the best copy."""
     told: set[str] = set()
     before = Files()
+    first_file = ""
     for one in sightings:
         when = one.at.step, round(one.at.seconds, 3)
         if one.kind in _ONCE_PER_START and one.kind not in told:
@@ -41,12 +42,14 @@ def list_changes(
         elif one.kind in (kinds.STORES, kinds.STOPS):
             now = one.files
             if now.written and not before.written:
-                yield Change(*when, WRITES, now.written[0])
+                first_file = now.written[0]
+                yield Change(*when, WRITES, first_file)
             if now.synced and not before.synced:
                 yield Change(*when, SYNCS)
             elif before.written and not now.written:
                 is_gone = trusts_files and (now.keeps_older or not now.hidden)
-                yield Change(*when, LOSES if is_gone else LOSES_SIGHT, before.written[0], one.other)
+                file = first_file if first_file in before.written else before.written[0]
+                yield Change(*when, LOSES if is_gone else LOSES_SIGHT, file, one.other)
             elif before.synced and not now.synced and trusts_files and not now.hidden:
                 yield Change(*when, UNSYNCS, now.written[0], one.other)
             elif one.kind == kinds.STOPS and told and not now.written:

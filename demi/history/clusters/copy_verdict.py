@@ -6,6 +6,7 @@ be empty, and none says more of a message than that it did not show the value.
 
 from __future__ import annotations
 
+import os
 from collections.abc import Sequence
 from math import inf
 from typing import NamedTuple
@@ -271,11 +272,11 @@ class CopyJudge:
         is_hidden = any(one.files.hidden for one in later[: end + 1]) and not loss.files.keeps_older
         if is_hidden or self._log.file_limit:
             return self._explain_restart(node, until)
-        name = writes[-1].files.written[0]
+        name = _join([os.path.basename(path) for path in writes[-1].files.written])
         if loss.kind == STOPS:
             text = f"{loss.other} at {_time_of(loss)} took the copy of {node} in {name}"
             if writes[-1].files.synced:
-                return Verdict("taken", text, [])
+                return Verdict("taken", text, [_look_at("writes it", _find_latest_copy(writes))])
             looks = [_look_at("writes the copy that was not synced", _find_latest_copy(writes))]
             if synced := _last([one for one in writes if one.files.synced]):
                 looks.append(_look_at("destroys the synced copy", writes[writes.index(synced) + 1]))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Sequence
 from itertools import groupby
 
@@ -13,6 +14,7 @@ from demi.trace.model import Trace
 
 MAX_CHANGES = 8
 FUNCTIONS_SHOWN = 5
+_FOLDERS = re.compile(r"[^\s(]*/")
 
 
 def list_copy_facts(trace: Trace) -> list[Fact]:
@@ -50,8 +52,8 @@ def _describe_row(changes: Sequence[Change]) -> str:
 
 
 def _describe_change(change: Change) -> str:
-    text = f"{change.what} {change.other.rpartition('/')[2]}".strip()
-    return f"{text} ({change.cause})" if change.cause else text
+    text = f"{change.what} {change.other}".strip()
+    return _FOLDERS.sub("", f"{text} ({change.cause})" if change.cause else text)
 
 
 def _describe_place(place: Place) -> Iterator[Fact]:

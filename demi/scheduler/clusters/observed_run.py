@@ -6,6 +6,8 @@ from collections import Counter, defaultdict
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
+from msgspec.structs import replace
+
 from demi.core.branching import share_start, starting_cold
 from demi.core.clusters.client_lines import OK
 from demi.core.clusters.evidence import ISOLATION, MISSING, REVIVED, Evidence
@@ -78,6 +80,7 @@ class RunObserver:
     def finish(self, trace: Trace) -> Trace:
         """Return the trace of the observed run with its copies, and remember its lines."""
         assert trace.violation is not None
+        code_limits = self._lines.watch.list_limits()
         remember_lines(self._world, trace.header.seed, trace.violation, self._lines)
         if self._copies is None or not self._copies.logs:
             return trace
@@ -91,6 +94,9 @@ class RunObserver:
             for log in logs
         ]
         described.sort(key=lambda copies: not copies.rule)
+        best = described[0]
+        if best.places and not best.places[0].line_count:
+            described[0] = replace(best, limit="; ".join(filter(None, (best.limit, *code_limits))))
         return redact_trace(with_footer_key(trace, COPIES, described))
 
 
