@@ -30,6 +30,9 @@ REPRODUCER_ROWS = 2
 """The start, and a wait or the confirmation."""
 LATE_ROWS = 8
 """A story that is printed early leaves these to the lead, `needs`, `id`, the finding and `next`."""
+PLACE_ROWS = 5
+ROWS_PER_SERVER = 2
+"""If the violation names a value, its sentence, its place and its rows take these, too."""
 
 
 class PrintedStory(NamedTuple):

@@ -257,7 +257,7 @@ class Problem:
                 trial = replace(trial, run=None)
             else:
                 self.better(run)
-        self._report_progress()
+        self.report_progress()
         return trial
 
     def evaluate(self, strategy: Lenient) -> Trial:
@@ -267,14 +267,14 @@ class Problem:
         trial = self._replay(strategy)
         if trial.run is not None:
             self._spending.reserve(ADOPTION_RUNS * (self.elapsed() - began))
-        self._report_progress()
+        self.report_progress()
         return trial
 
     def begin_stage(self, name: str) -> None:
         self.stage = name
-        self._report_progress()
+        self.report_progress()
 
-    def _report_progress(self) -> None:
+    def report_progress(self) -> None:
         if self._progress:
             self._progress(self.stage, len(self.best.plan), self.replays)
 
@@ -295,7 +295,7 @@ class Problem:
         else:
             vars(strategy).update(answer.fields)
             violation = None if answer.run is None else answer.run.violation
-        self._report_progress()
+        self.report_progress()
         return violation
 
     def _follow_script(self, strategy: CandidateRun) -> Violation | None:

@@ -151,7 +151,9 @@ class StepTester:
         results = self._results
         subject = self._problem.subject
         if list_followed_values(self._violation) and can_observe(subject):
-            results.verified = replay_observed(subject, self._trace, locate=True)
+            results.verified = replay_observed(
+                subject, self._trace, lambda _: self._problem.report_progress(), locate=True
+            )
         is_answered = results.verified is not None and find_short_answer(results.verified)
         if is_answered and results.evidence and not is_thorough:
             results.untested = NOT_TESTED  # The certificate has tested the faults.

@@ -13,6 +13,7 @@ from demi.core.invariant import same_bug
 from demi.render.cause import find_cause
 from demi.render.outline import outline
 from demi.scheduler.execute import Subject
+from demi.trace.clusters.copies import copies_of
 
 HERE = Path(__file__).parent
 WORKLOADS = ["as_set", "as_log", "as_register", "as_queue", "as_lock", "as_transactions"]
@@ -100,8 +101,8 @@ def test_a_loss_is_reduced_to_one_restart_and_its_story_is_shown():
     assert len(outline(trace).steps) <= 25 and shown[0].startswith(("!", "="))
     told = [site.what.partition(": ")[2] for site in find_cause(trace).sites]
     ending = "crashes" if stop == "ext:crash(n1)" else "gets SIGTERM"
-    assert any(line.startswith(f"n1 {ending}, and restarts in step") for line in told)
-    assert any(line.endswith(f"add({value}) ok") for line in told)
+    assert any(line.startswith(f"n1 {ending}, and restarts in ") for line in told)
+    assert copies_of(trace)[0].value == int(value)
     files = {Path(site.frames[0].file).name for site in find_cause(trace).sites if site.frames}
     assert files == {"store.py"}
 
