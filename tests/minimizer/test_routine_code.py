@@ -46,8 +46,7 @@ def search(language, mode):
 
 
 @pytest.mark.parametrize("language", BUILDS)
-def test_a_line_that_only_a_restart_runs_is_the_lead(language, monkeypatch):
-    monkeypatch.setattr("demi.trace.clusters.copies.MAX_READABLE_LINES", 0)
+def test_a_line_that_only_a_restart_runs_is_the_lead(language):
     (found,) = search(language, "skips")
     trace = found.best.trace
     assert bare_function(copies_of(trace)[0].places[0].frames[0]) in ("load", "main")

@@ -64,7 +64,7 @@ from demi.scheduler.clusters.instructions import (
 )
 from demi.scheduler.clusters.observed_run import can_observe, list_followed_values, replay_observed
 from demi.scheduler.clusters.variations import choose_offset, with_roles
-from demi.trace.clusters.copies import copies_of, find_short_answer
+from demi.trace.clusters.copies import copies_of, needs_lead
 from demi.trace.clusters.sequence import Evidence
 from demi.trace.model import COPIES, Trace, with_footer_key
 
@@ -154,7 +154,7 @@ class StepTester:
             results.verified = replay_observed(
                 subject, self._trace, lambda _: self._problem.report_progress(), locate=True
             )
-        is_answered = results.verified is not None and find_short_answer(results.verified)
+        is_answered = results.verified is not None and not needs_lead(results.verified)
         if is_answered and results.evidence and not is_thorough:
             results.untested = NOT_TESTED  # The certificate has tested the faults.
             return

@@ -7,7 +7,7 @@ from itertools import groupby
 
 from demi.render.clusters.sequence import describe_step
 from demi.render.sites import bare_place
-from demi.trace.clusters.copies import find_short_answer
+from demi.trace.clusters.copies import find_short_answer, needs_lead
 from demi.trace.clusters.sequence import StepCode, sequence_of
 from demi.trace.deciding import BASES, Basis, DecidingStep
 from demi.trace.locations import bare_function
@@ -17,6 +17,11 @@ from demi.trace.model import Trace
 def find_place_of_copies(trace: Trace) -> DecidingStep | None:
     """The copies of the value at issue lead to an event with few lines."""
     if (place := find_short_answer(trace)) is None:
+        return None
+    sequence = sequence_of(trace)
+    leads = sequence.leads if sequence and needs_lead(trace) else ()
+    # Any election is unusual. But a line of this very event, or the only unusual one, is more exact.
+    if len(leads) == 1 or any(lead.step == place.step for lead in leads[:1]):
         return None
     event = trace.entries[place.step - 1].id
     frames = place.stack or (place.frames[0],)

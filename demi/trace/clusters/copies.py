@@ -9,6 +9,8 @@ from demi.trace.model import COPIES, Trace, stored_in_footer
 
 MAX_READABLE_LINES = 150
 """A place with more lines is no better than a lead. Small stores have about 50, and NATS has 1,500."""
+ROUTINE_RULES = "early ack", "unsent ack", "unsynced", "unwritten", "deleted", "alone"
+"""These show what a server does wrong with or without a fault, so that no unusual line can add to them."""
 
 
 class Change(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -76,3 +78,8 @@ def find_short_answer(trace: Trace) -> Place | None:
     return next(
         (one for one in places if one.frames and one.line_count <= MAX_READABLE_LINES), None
     )
+
+
+def needs_lead(trace: Trace) -> bool:
+    """Return whether a comparison with a healthy cluster may name a better line than the copies do."""
+    return find_short_answer(trace) is None or copies_of(trace)[0].rule not in ROUTINE_RULES
