@@ -78,27 +78,21 @@ MISTAKES = {
 }
 
 
-def list_functions(report: dict) -> tuple[list[str], int]:
-    """Return the functions in the order in which a report names them, and the lines of its first place."""
-    description = report["description"]
+def list_functions(trace: Path) -> tuple[list[str], int]:
+    """Return the functions in the order in which a finding names them, and the lines of its first place."""
+    footer = json.loads(trace.read_text().splitlines()[-1])
     places = [
-        place
-        for copies in description.get("copies", [])[:1]
-        for place in copies.get("places", [])[:1]
+        place for copies in footer.get("copies", [])[:1] for place in copies.get("places", [])
     ]
-    for place in places:
-        frames = *place.get("stack", []), *(one["first"] for one in place.get("functions", []))
-        names = (re.sub(r"\.func\d+|::\{closure.*", "", frame["function"]) for frame in frames)
-        return [*dict.fromkeys(re.split(r"[.:]", name)[-1] for name in names)], place.get(
-            "line_count", 0
-        )
-    leads = (
-        one["text"]
-        for one in description["facts"]
-        if one["label"] in ("lead", "unusual", "related")
+    place = places[0] if places else {}
+    sequence = footer.get("sequence", {})
+    leads = *sequence.get("leads", []), *sequence.get("handlers", [])
+    frames = [*place.get("stack", []), *(one["first"] for one in place.get("functions", []))]
+    frames += (lead["location"]["frames"][0] for lead in leads)
+    names = (re.sub(r"\.func\d+|::\{closure.*", "", frame["function"]) for frame in frames)
+    return [*dict.fromkeys(re.split(r"[.:]", name)[-1] for name in names)], place.get(
+        "line_count", 0
     )
-    names = re.findall(r"(?:\bin |\d |, )(?:\S+[.:])?([A-Za-z_]\w*)", "; ".join(leads))
-    return [*dict.fromkeys(names)], 0
 
 
 def measure(name: str, options: argparse.Namespace) -> str:
@@ -131,7 +125,7 @@ def measure(name: str, options: argparse.Namespace) -> str:
     reports = [one for kind in ("violation", "advisory") for one in messages if one["type"] == kind]
     if not reports:
         return f"not found in {seconds:.0f} s"
-    functions, lines = list_functions(reports[0])
+    functions, lines = list_functions(folder / (reports[0]["minimized"] or reports[0])["saved"])
     rank = functions.index(mistake.function) + 1 if mistake.function in functions else "-"
     return f"rank {rank}  {lines:3} lines  {seconds:3.0f} s  {' '.join(functions[:6])}"
 

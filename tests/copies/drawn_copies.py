@@ -411,10 +411,10 @@ class DrawnRun:
                     )
                 )
             ),
-            rf"(n\d) had not been seen to get it, and answered after a message from (n\d) {at}.*": (
+            rf"(n\d) had not been seen to get it from a server, and answered .* from (n\d) {at}.*": (
                 lambda node, peer, turn: (
                     self.did(turn, node, f"hears {peer}")
-                    and not any(who == node and "gets" in what for _, who, what in self.facts)
+                    and not any(who == node and "gets n" in what for _, who, what in self.facts)
                 )
             ),
         }

@@ -18,6 +18,11 @@ def test_no_statement_is_false_and_most_stores_get_a_sentence(stores):
     assert sum(bool(copies.rule) for _, copies, _ in results) > 0.8 * stores
 
 
+@pytest.mark.parametrize("seed", [10_382, 20_139, 30_011], ids=["pieces", "interval", "no proxy"])
+def test_a_value_that_a_readable_file_only_implies_is_not_called_lost(seed):
+    assert try_store(seed)[2] == []
+
+
 def test_without_witnesses_some_statements_are_false(monkeypatch):
     search = files.DiskSearch.update
     monkeypatch.setattr(

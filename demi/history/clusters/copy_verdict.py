@@ -97,10 +97,10 @@ class CopyJudge:
         if self._list_writes(node, until):
             return True
         senders = {one.other for one in self._list(node, GETS, until=until)}
-        is_only_proxy = senders.isdisjoint(self._servers) and any(
-            self._list_writes(other, until) for other in self._servers
-        )
-        return bool(senders) and not (is_only_proxy and not self._list(node, WRITES_DELETED))
+        is_stored_elsewhere = any(self._list_writes(other, until) for other in self._servers)
+        has_not_stored = self._can_search(node, until) and not self._list(node, WRITES_DELETED)
+        is_only_proxy = senders.isdisjoint(self._servers) and is_stored_elsewhere and has_not_stored
+        return bool(senders) and not is_only_proxy
 
     def explain_missing(self, *, is_lasting: bool) -> Verdict | None:
         """Say why the wrong response lacks the value. A loss that `is_lasting` is no matter of one read."""
@@ -207,7 +207,7 @@ class CopyJudge:
                 if verdict := self._explain_server(node, order):
                     return verdict._replace(sentence=f"{verdict.sentence}; then it led")
             elif self._log.sees_messages and not self._has_had(node, order):
-                text = f"{node} had not been seen to get it, and led after a message from"
+                text = f"{node} had not been seen to get it from a server, and led after a message from"
                 if verdict := self._explain_sender("leader", text, vote):
                     return verdict
         return None
@@ -247,7 +247,9 @@ class CopyJudge:
             return Verdict("alone", f"{text} request", looks)
         if not self._log.sees_messages:
             return None
-        text = f"{node} had not been seen to get it, and answered after a message from"
+        text = (
+            f"{node} had not been seen to get it from a server, and answered after a message from"
+        )
         verdict = self._explain_sender("behind", text, last)
         if verdict is not None and verdict.rule == "behind":
             return verdict._replace(looks=[*looks, *verdict.looks])

@@ -129,12 +129,13 @@ class DiskSearch:
         self._searched = now
         written = tuple(name for name in now if now[name].has_value)
         self._shows_values |= bool(written)
-        lost = (name for name in now if name in before and before[name].has_value)
+        had_value = (name for name in now if name in before and before[name].has_value)
+        lost = (now[name].data for name in had_value if name not in written)
         return Files(
             written,
             tuple(name for name in written if self._is_synced(name, files[name].synced)),
             next((name for name in now if now[name].is_hidden), ""),
-            any(name not in written and shows_any(self.older, now[name].data) for name in lost),
+            any(shows_any(self.older, data) and not self._may_imply_value(data) for data in lost),
         )
 
     def _search(self, name: str, data: bytes, recent: Collection[int]) -> _Searched:
@@ -152,10 +153,7 @@ class DiskSearch:
         if before.data.startswith(data):
             return _Searched(data, is_hidden=before.is_hidden)
         new = data[kept - before.plain_bytes :] if kept else data
-        is_among_digits = str(self._value).encode() in data[overlap:]
-        intervals = _INTERVAL.findall(data, overlap)
-        is_in_interval = any(int(first) < self._value < int(last) for first, last in intervals)
-        if is_among_digits or is_in_interval or (kept and before.is_hidden):
+        if self._may_imply_value(data[overlap:]) or (kept and before.is_hidden):
             return _Searched(data, is_hidden=True)
         dense = _DENSE_BINARY if _BINARY.search(new) else _DENSE_TEXT
         is_too_plain = self._shows_values and not dense.search(new)
@@ -165,6 +163,12 @@ class DiskSearch:
         if shows_any(latest, new):
             return _Searched(data)
         return _Searched(data, is_hidden=not is_too_plain, plain_bytes=len(new))
+
+    def _may_imply_value(self, data: bytes) -> bool:
+        """Return whether the value stands among other digits, or lies within an interval."""
+        intervals = _INTERVAL.findall(data)
+        is_in_interval = any(int(first) < self._value < int(last) for first, last in intervals)
+        return is_in_interval or str(self._value).encode() in data
 
     def _is_synced(self, name: str, content: Content | None) -> bool:
         if content is None:
