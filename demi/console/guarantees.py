@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from dataclasses import replace
 from itertools import groupby
+from pathlib import PurePath
 from textwrap import wrap
 
 from demi.console.writer import WIDTH, Line
@@ -65,7 +66,7 @@ def _shorten(line: Line) -> list[Line]:
 
 
 def _describe_not_tried(not_tried: Sequence[NotTried]) -> Line:
-    groups = groupby(not_tried, key=lambda one: one.page)
+    groups = groupby(not_tried, key=lambda one: PurePath(one.page).name)
     texts = (f"{', '.join(one.what for one in group)} ({page})" for page, group in groups)
     return Line("not tried", "; ".join(texts), "warn")
 

@@ -153,7 +153,7 @@ def test_a_passing_summary_fits_a_screen_and_begins_with_its_verdict(tmp_path):
     rows = [row for row in done.stdout.splitlines() if not row.startswith(" " * 20)]
     table = [row for row in rows if "  held in 2 runs" in row or "  not tested: " in row]
     assert done.returncode == 0 and rows[1 : 1 + len(table)] == table
-    assert rows[0].startswith("result    not found in 2 runs") and len(rows) - len(table) <= 8
+    assert rows[0].startswith("result    not found in 2 runs") and len(rows) - len(table) <= 7
     assert re.search(r"tested    \d+ operations, \d+ faults", done.stdout)
     assert "untested  the data of n2" in done.stdout
     done = run_python(line.replace("-q", "-v").split(), tmp_path)
