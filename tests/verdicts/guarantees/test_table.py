@@ -106,7 +106,7 @@ def test_one_run_shows_a_stale_read_and_a_lost_write(tmp_path):
     suites = ElementTree.parse(tmp_path / "report.xml").getroot()
     (suite,) = (suite for suite in suites if suite.get("name").endswith("guarantees"))
     outcomes = [case[0].tag for case in suite]
-    assert outcomes == ["failure", "failure", "skipped", "skipped", "system-out", "system-out"]
+    assert outcomes == ["failure"] * 2 + ["skipped"] * 4 + ["system-out"] * 2
     assert project.demi("export 1 --to html --out page.html") == 0
     assert (
         '<dt>reads are fresh</dt><dd class="">broken: finding'
