@@ -22,18 +22,17 @@ def test_the_function_that_observes_is_not_asked_about_nodes_without_a_state() -
         pass
 
     target = demi.services("desk", {"desk": desk, "silent": silent, "ann": None})
-    seen = []
 
     @target.observe
     def sold(state: SimpleNamespace) -> dict[str, object]:
         return {"sold": tuple(state.sold)}
 
     @target.invariant
-    def look(view: demi.View) -> None:
-        seen.append((view["desk"] and view["desk"].sold, bool(view["silent"]), bool(view["ann"])))
+    def look(view: demi.View) -> str:
+        return str((view["desk"] and view["desk"].sold, bool(view["silent"]), bool(view["ann"])))
 
-    assert not demi.fuzz(target, runs=1)
-    assert set(seen) == {((1,), True, True)}
+    (found,) = demi.fuzz(target, runs=1, minimize=False).violations
+    assert found.violation.detail.text == str(((1,), True, True))
 
 
 @pytest.mark.slow

@@ -61,7 +61,8 @@ def test_findings_are_listed_and_shown(demi: Demi) -> None:
     assert listed[0].split()[:4] == ["1", "open", "toy", "MutualExclusion"]
     assert listed[1].split()[:4] == ["2", "open", "toy", "crash/KeyError@on_message:70de"]
     shown = demi.here("findings", "show", 1)
-    assert shown.out.startswith("finding   1: MutualExclusion in toy, 8 events\n")
+    assert shown.out.startswith("VIOLATED c1 and c2 hold the lock\n")
+    assert "finding   1: MutualExclusion in toy, 8 events\n" in shown.out
     for command in shown.next:
         assert demi(*command.split()[1:]).code in (0, 1), command
 

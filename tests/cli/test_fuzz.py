@@ -76,7 +76,8 @@ def test_violation_block_is_saved_minimized_and_last(demi: Demi) -> None:
     assert block[0].startswith("VIOLATED ")
     assert re.search(r"\nid        MutualExclusion  \(seed 37, step (\d+) of \1, 3 nodes", done.out)
     heads = [line[:9].strip() for line in block if line[:9].strip()]
-    assert heads == ["VIOLATED", "cause", "needs", "id", "saved", "minimized", "new", "next"]
+    description = ["VIOLATED", "lead", "at", "inputs", "needs"]
+    assert heads == [*description, "id", "saved", "minimized", "new", "next"]
     original, small = demi.traces()
     assert re.fullmatch(r"toy-MutualExclusion-[0-9a-f]{8}\.jsonl", original.name)
     assert small.name == original.name.replace(".jsonl", ".min.jsonl")
@@ -101,7 +102,7 @@ def test_not_found_names_the_budget_and_claims_nothing(demi: Demi) -> None:
     done = demi("fuzz", "toy.py", "--bug", "none", "-n", 60, "--seed", 7)
     assert done.code == 0
     said = " ".join(done.out.split())
-    assert "not found in 60 runs (seeds 7-66, random" in said
+    assert "not found in 60 runs (seeds 7-66, at most 120 steps each)" in said
     assert "This is not a proof." in said
     assert len(done.next) == 2
     assert not demi.traces()
@@ -299,7 +300,7 @@ def test_interrupt_keeps_what_was_found(demi: Demi, workers: int, number: int) -
 def test_workers_do_not_outlive_a_hunt_that_is_killed(demi: Demi) -> None:
     hunt = endless(demi, 2)
     workers = psutil.Process(hunt.pid).children(recursive=True)
-    assert len(workers) == 2
+    assert len(workers) == 3  # The confined search, and its two workers.
     hunt.kill()
     hunt.communicate(timeout=TIMEOUT)
     _, alive = psutil.wait_procs(workers, TIMEOUT)

@@ -198,7 +198,7 @@ def test_a_trace_that_breaks_earlier_than_recorded(demi: Demi) -> None:
     assert demi("fuzz", "several.py", *words).code == 1
     (trace,) = demi.traces("out")[:1]
     words = ("minimize", trace, "--target", "several.py", "-o", "small.jsonl")
-    assert "earlier" not in demi(*words).text
+    assert demi(*words, "--json").last("summary")["unread"] == 0
     demi.write("several.py", SEVERAL.replace("HANGS", "pass"))
     done = demi(*words, "--json")
     assert done.code == 0, done.text

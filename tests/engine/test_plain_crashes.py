@@ -47,7 +47,12 @@ def test_a_store_that_does_not_read_its_journal_needs_no_power_loss(tmp_path, de
 @pytest.mark.needs("ptrace")
 def test_the_run_with_crashes_is_named_as_a_stale_read_too(tmp_path):
     Registers(tmp_path, "stale", options="recovery=10")
-    target = load_target(str(tmp_path / "target.py"), read_configuration(tmp_path)).target
+    # The scenario gets a power loss that demi has assumed, so the test depends on no lucky seed.
+    path = tmp_path / "target.py"
+    assumed = 'replace(demi.power_loss("n1"), args={"assumed": True})'
+    text = path.read_text().replace('demi.crash("n1")', assumed)
+    path.write_text(f"from dataclasses import replace\n{text}")
+    target = load_target(str(path), read_configuration(tmp_path)).target
     with Subject(target, configure(target)) as subject:
         possible = record_possible_failure(subject)
         named = with_violation(possible, name_wrong_read(possible.violation, STALE_READ))

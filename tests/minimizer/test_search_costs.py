@@ -33,7 +33,9 @@ def test_the_beginnings_of_a_run_cost_what_the_run_does(monkeypatch: pytest.Monk
     monkeypatch.setattr(Session, "offered", counted)
     steps = []
     for length in (40, 80):
-        target = demi.actors("chain", {"a": Passes, "b": Passes}, steps=100, items=(0, 0))
+        # Without a confinement the runs stay in this process, which counts them.
+        nodes = {"a": Passes, "b": Passes}
+        target = demi.actors("chain", nodes, steps=100, items=(0, 0), escapes=["file", "socket"])
 
         @target.invariant
         def below(view: demi.View, length: int = length) -> str | None:

@@ -62,7 +62,7 @@ def test_an_incident_is_found_minimized_exported_and_kept_as_a_test(cluster):
     exported = cluster.last("export")["text"]
     assert 'run.line("a backup is evicted"' in exported and "demi.crash(source1)" in exported
     cluster.write_target("lonely last_leads chatty")
-    assert cluster.pytest("check_it.py") == 1 and "still: " in cluster.text
+    assert cluster.pytest("check_it.py") == 1 and "still there: " in cluster.text
     cluster.plant("")
     assert cluster.pytest("check_it.py") == 0
 
