@@ -59,6 +59,9 @@ from demi.scheduler.session import Session
 LEAST_ALARM_SECONDS = 1e-4
 LEADER_SECONDS = 10.0
 """If a server led in the recorded run, the roles are assigned once one leads, or after so long."""
+CHECKPOINT_WRITES = 40
+"""A fill of so many writes gets a checkpoint, from which lists go on that differ only in their later steps.
+In the tutorial's store, repeating a smaller one costs less than the checkpoints that no list uses."""
 LASTING_SECONDS = 2.0
 INTACT_SECONDS = 3.0
 MAX_REREADING_SECONDS = 60.0
@@ -314,7 +317,8 @@ class StepRunner:
             return (yield from self._inject(self._roles.rename(step.external)))
         has_happened = yield from self._inject(rename_nodes(step.external, self._roles.names))
         self._shift = self._executor.seconds - step.seconds - step.lasted
-        yield Branch()  # Lists that differ only in their later steps need not write all this again.
+        if step.writes >= CHECKPOINT_WRITES:
+            yield Branch()
         return has_happened
 
     def _aim_at_leader(self) -> None:
