@@ -133,4 +133,4 @@ def test_a_fault_that_nothing_reacts_to_says_so(project: Project) -> None:
         "assert server.recv(100)\n",
     )
     explanation = explain(project, sys.executable, "deaf.py", 4)
-    assert NO_REACTION in [fact.text for fact in explanation.summary]
+    assert NO_REACTION in [fact.text for fact in explanation.list_summary()]

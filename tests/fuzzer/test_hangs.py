@@ -110,7 +110,14 @@ class Waiter(Poller):
 @pytest.mark.slow
 def test_a_schedule_that_starves_a_message_is_no_hang():
     nodes, starving = {"a": Waiter, "b": Waiter}, {"!tick": 1000.0}
-    target = demi.actors("starve", nodes, settings={"done_after": 0}, weights=starving, steps=150)
+    target = demi.actors(
+        "starve",
+        nodes,
+        settings={"done_after": 0},
+        weights=starving,
+        steps=150,
+        escapes=["file", "socket"],  # The runs stay in this process, which notes their times.
+    )
     seen = []
 
     @target.eventually(within=3, events=120)

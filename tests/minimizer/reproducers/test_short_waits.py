@@ -56,7 +56,7 @@ def test_the_plain_search_has_long_faults_and_full_waits(tmp_path, defect, code)
 @pytest.mark.parametrize("waits_in_full", [False, True])
 def test_a_variation_ends_with_the_known_loss(subject, found, waits_in_full):
     trace = calibrate(subject, load_result(found), lambda: True, waits_in_full=waits_in_full)
-    assert [*trace.footer.extra[VARIATIONS]["failed"]] == [1, 2]
+    assert [*trace.footer.extra[VARIATIONS]["failed"]] == [1, 8], "one in each of two starts"
     assert (subject.world.now > 50) == waits_in_full
 
 
