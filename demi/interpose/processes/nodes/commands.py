@@ -62,7 +62,8 @@ class NodeCommands(NodeDisks):
     def start_program(self, node: int) -> None:
         """Create the main process of a node that is up; it has not run yet."""
         host = self.kernel.hosts[node]
-        host.synced.refill_cache()
+        if host.synced is not None:  # A black box has no simulated disk.
+            host.synced.refill_cache()
         server = self._release_of(node)
         assert self._place is not None
         if self._containers and server.image:
