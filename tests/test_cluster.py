@@ -355,11 +355,11 @@ SLEEPER = """
 import demi
 
 server = demi.Server("sh -c 'echo role follower; while sleep 1; do :; done'", shows={"role": r"role (\\w+)"})
-target = demi.processes("sleeper", {"a": server}, steps=20, faults=["crash"])
+target = demi.processes("sleeper", {"a": server}, steps=80, faults=["crash"])
 
 @target.invariant
 def has_no_leader(view):
-    return "a leader" if view["a"].role == "leader" else None
+    return "a leader" if view["a"] and view["a"].role == "leader" else None
 """
 
 
@@ -370,7 +370,8 @@ def test_a_worker_with_another_installed_program_is_refused(tmp_path, address):
     shutil.copy(shutil.which("sleep"), other)
     words = "fuzz", SKELETON, "--seed", "1", "-n", "2"
     path = f"{other}:{os.environ['PATH']}"
-    assert search_on(address, tmp_path, *words, PATH=path)[0] == 0
+    code, out = search_on(address, tmp_path, *words, PATH=path)
+    assert code == 0, out
     with (other / "sleep").open("ab") as program:
         program.write(b"another build")
     code, out = search_on(address, tmp_path, *words, PATH=path)
