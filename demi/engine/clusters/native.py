@@ -5,6 +5,7 @@ from __future__ import annotations
 import shutil
 import tempfile
 from collections.abc import Callable
+from dataclasses import replace
 from pathlib import Path
 from typing import NamedTuple, cast
 
@@ -172,8 +173,8 @@ def _choose_form(subject: Subject, trace: Trace) -> StepList:
     """Return the form of a trace's list that is the likeliest to fail on a real machine."""
     forms = read_forms(subject, trace, subject.config, CALM_SECONDS)
     result = operations_result_of(trace)
-    if (
-        result is not None and result.is_from_burst
-    ):  # Only a load makes the operations of a burst meet.
-        return forms.find(has_steady_clients=True).steps
-    return forms.counting[0].steps
+    # Only a load makes the operations of a burst meet.
+    needs_load = result is not None and result.is_from_burst
+    form = forms.find(has_steady_clients=True) if needs_load else forms.counting[0]
+    # The failure needs its late messages in either form, and the export has to say that it lacks them.
+    return replace(form.steps, late=forms.runs[0].steps.late)
