@@ -262,6 +262,10 @@ def with_full_disk(demi: Demi, room: int, *words: object) -> subprocess.Complete
     )
 
 
+LAST_BYTES = 8
+"""Too few for any file of demi, but enough for Python to accept the folder in which a run is confined."""
+
+
 @pytest.mark.slow
 def test_a_full_disk_costs_no_violation(demi: Demi) -> None:
     done = with_full_disk(demi, 20_000, *HUNT, "--seed", 1, "-j", 1)
@@ -271,11 +275,13 @@ def test_a_full_disk_costs_no_violation(demi: Demi) -> None:
     assert "\nnew       finding 1\n" in demi(*HUNT, "--seed", 1).out, (
         "no half of a database is left"
     )
-    lost = with_full_disk(demi, 0, *HUNT, "--seed", 1, "-j", 1, "--out", "other").stdout
+    lost = with_full_disk(demi, LAST_BYTES, *HUNT, "--seed", 1, "-j", 1, "--out", "other").stdout
     assert re.search(r"^found     MutualExclusion with seed \d+, but cannot save it$", lost, re.M)
     assert "ANOTHER/DIRECTORY" in lost
-    assert with_full_disk(demi, 0, "findings").stdout.startswith("1  open  toy  MutualExclusion")
-    again = with_full_disk(demi, 0, "again")
+    assert with_full_disk(demi, LAST_BYTES, "findings").stdout.startswith(
+        "1  open  toy  MutualExclusion"
+    )
+    again = with_full_disk(demi, LAST_BYTES, "again")
     assert again.returncode == 1
     assert re.search(r"^still     finding 1", again.stdout, re.M)
     assert "these results are not stored: " in again.stdout
@@ -299,7 +305,8 @@ class World(ActorWorld):
         return super().reset(seed)
 
 never = StateInvariant("Never", "", lambda view: LEFTOVER.touch() or Detail((), "it fails"))
-target = Target("once", "", lambda _: World({"n1": demi.Node}), lambda _: [never], lambda _: Profile())
+make_world = lambda _: World({"n1": demi.Node}, escapes=["file"])
+target = Target("once", "", make_world, lambda _: [never], lambda _: Profile())
 """
 
 

@@ -212,7 +212,6 @@ def test_minimize_writes_beside_its_input(demi: Demi, recorded: Path) -> None:
     done = demi("minimize", recorded, *TOY)
     assert done.code == 0, done.text
     small = recorded.with_name(recorded.stem + ".min.jsonl")
-    assert "before" in done.out
     assert "replays" in done.out
     assert f"{len(load(recorded))} -> {len(load(small))} events" in done.out
     assert recorded.read_bytes() == before

@@ -10,6 +10,7 @@ import sys
 from pathlib import Path
 
 import msgspec
+import psutil
 import pytest
 from terminals import ENTERED, LEFT, Terminal
 from viewing import ROOT, kept
@@ -144,14 +145,8 @@ def test_ctrl_c_on_the_screen_stops_the_work(tmp_path: Path) -> None:
 def test_a_screen_that_is_killed_costs_nothing_but_itself(tmp_path: Path) -> None:
     terminal = fuzz(tmp_path, "--bug", "none", "-n", 10_000_000, "-j", 1)
     terminal.wait_for("violations so far: 0")
-    found = subprocess.run(
-        ["ps", "--ppid", str(terminal.pid), "-o", "pid=,args="],
-        capture_output=True,
-        text=True,
-        check=True,
-    ).stdout
-    screen = next(line for line in found.splitlines() if "demi.viewer.campaign" in line)
-    os.kill(int(screen.split()[0]), signal.SIGKILL)
+    children = psutil.Process(terminal.pid).children(recursive=True)
+    next(child for child in children if "demi.viewer.campaign" in " ".join(child.cmdline())).kill()
     terminal.wait_for("runs", after=LEFT)
     terminal.kill(signal.SIGINT)
     assert terminal.end() == 130

@@ -135,8 +135,8 @@ def fuzz(
     """Search random schedules for a violation, then save, minimize and show it.
 
     The exit code is 1 if a violation was found and 0 if none was, which is not a proof.
-    Without --seed, the failures of earlier searches are tried first. Without -n and --max-time,
-    a search of real servers ends after ten minutes, or later once it has tested what it can.
+    Without --seed, the failures of earlier searches are tried first. By default, a search
+    of real servers takes ten minutes or more.
 
     \b
     Examples:

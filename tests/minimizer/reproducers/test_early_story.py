@@ -92,6 +92,7 @@ def test_the_report_has_each_row_once(found):
 
 def test_a_regression_test_takes_the_stored_finding_without_any_run(found, monkeypatch, capsys):
     monkeypatch.chdir(found.folder)
+    assert run_demi(["minimize", "1", "-j", "1"], found.folder, ENVIRONMENT).returncode == 0
     monkeypatch.setattr(BranchingWorld, "reset", lambda *_: pytest.fail("a run has begun"))
     assert perform(["--json", "minimize", "1", "--emit-test", "check_it.py"]) == 0
     *_, summary = map(json.loads, capsys.readouterr().out.splitlines())
