@@ -26,7 +26,7 @@ from demi.faults.clusters.points import PAIR_SEPARATOR, find_disk_error
 from demi.faults.clusters.upgrades import OUT_OF_TURN, changes_command
 from demi.faults.in_force import faults_after
 from demi.faults.kinds import FaultKind
-from demi.faults.recognize import is_repair, kind_of, needs_message
+from demi.faults.recognize import is_repair, kind_of
 from demi.history.clusters.steps import (
     CLIENTS_RETURN,
     INSTANT_SECONDS,
@@ -44,6 +44,7 @@ from demi.scheduler.clusters.variations import (
     LONGEST_OFFSET_SECONDS,
     STEADY_FACTORS,
     TOGETHER_SECONDS,
+    awaits_message,
     begins_with_event,
     with_guessed_triggers,
     with_roles,
@@ -195,7 +196,7 @@ class _StepWriter(_EventWriter):
             later = steps[index + 1 :]
             if isinstance(step, WaitStep):
                 yield from self._write_wait(earlier, step, later)
-            elif not (isinstance(earlier, OperationStep) and _awaits_message(step)):
+            elif not (isinstance(earlier, OperationStep) and awaits_message(step)):
                 yield from self._write_gap(gap)
             if isinstance(step, OperationStep):
                 yield from self._write_operation(step, later[0] if later else None)
@@ -367,11 +368,6 @@ class _StepWriter(_EventWriter):
         if step.call.status != OK or (later is not None and step.call.step > later.position):
             words.append("wait=False")
         yield f"yield run.operation({', '.join(words)})"
-
-
-def _awaits_message(step: Step) -> bool:
-    """Such a fault waits by itself, and after a delay the message of an operation may be gone."""
-    return isinstance(step, InjectionStep) and needs_message(step.external)
 
 
 def _list_servers(step: Step) -> Sequence[str]:

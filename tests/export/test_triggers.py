@@ -21,7 +21,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.needs("ptrace")]
     [
         ("frequent_trigger", "-n 1 --scenario crash_loop", 'run.line("recovery begins"'),
         ("export_drops_message", "-n 1 --scenario incident", 'run.message("GET.*rotate'),
-        ("export_of_drop", "-n 8", "demi.Kind.DROP"),
+        ("export_of_drop", "-n 8", "demi.drop("),
     ],
 )
 def test_the_export_keeps_the_trigger(tmp_path, case, options, wait):

@@ -30,7 +30,7 @@ from demi.faults.clusters.load import (
 from demi.faults.clusters.roles import Message
 from demi.faults.clusters.run_recorder import RunRecorder
 from demi.faults.clusters.upgrades import UpgradeOrder, changes_command
-from demi.faults.recognize import is_fault, is_repair
+from demi.faults.recognize import is_fault, is_repair, needs_message
 from demi.history.clusters.steps import (
     INSTANT_SECONDS,
     InjectionStep,
@@ -43,6 +43,7 @@ from demi.history.clusters.steps import (
 )
 from demi.scheduler.clusters.given_calls import RESPONSE_SECONDS, GivenCall, GivenCalls
 from demi.scheduler.clusters.instructions import (
+    MESSAGE_PATIENCE_SECONDS,
     Branch,
     FollowSteps,
     Inject,
@@ -353,7 +354,8 @@ class StepRunner:
     def _inject(self, external: External) -> Instructions[bool]:
         if external.label == REST and not self._has_clients:
             return False
-        has_happened = yield Inject(external)
+        patience = MESSAGE_PATIENCE_SECONDS if needs_message(external) else 0.0
+        has_happened = yield Inject(external, patience=patience)
         self._read_output()
         return has_happened
 

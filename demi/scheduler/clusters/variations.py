@@ -17,10 +17,11 @@ from demi.core.events import External
 from demi.faults import kinds
 from demi.faults.arguments import is_assumed
 from demi.faults.clusters.roles import Roles
-from demi.faults.recognize import is_fault, is_repair, kind_of
+from demi.faults.recognize import is_fault, is_repair, kind_of, needs_message
 from demi.history.clusters.steps import (
     INSTANT_SECONDS,
     InjectionStep,
+    OperationStep,
     RoleStep,
     Step,
     StepList,
@@ -79,6 +80,7 @@ def _vary_operations(steps: StepList, number: int, roles: Roles) -> StepList:
     is_scaled = number > 0 and number % 2 == 0
     if is_scaled:
         steps = _with_scaled_gaps(steps, Draws(number), LISTED_FACTORS)
+        steps = _with_early_message_faults(steps)
     if steps.overtaking is not None:
         steps = replace(steps, overtaking=steps.overtaking + number)
     start = steps.start
@@ -123,6 +125,21 @@ def _with_scaled_gaps(steps: StepList, draws: Draws, factors: tuple[float, float
         return gap * float(least * (most / least) ** draws.unit() - 1)
 
     return _with_gaps(steps, add)
+
+
+def _with_early_message_faults(steps: StepList) -> StepList:
+    """Let the fault of a message wait for it from the operation on, since it may now be sent sooner."""
+    early = [
+        step
+        for earlier, step in pairwise(steps.steps)
+        if isinstance(earlier, OperationStep) and awaits_message(step)
+    ]
+    return _with_gaps(steps, lambda step, gap: -gap if step in early else 0.0)
+
+
+def awaits_message(step: Step) -> bool:
+    """Return whether a step is a fault that waits by itself until a message is in flight."""
+    return isinstance(step, InjectionStep) and needs_message(step.external)
 
 
 def _without_triggers(steps: StepList) -> StepList:
