@@ -61,15 +61,13 @@ def test_a_child_without_the_agent_is_held_at_a_system_call(project: Project) ->
     assert (hold["file"], hold["function"]) == ("<system call>", "write")
 
 
-@pytest.mark.parametrize(
-    ("sleep", "severity", "seconds"), [("0.2", "note", 0.3), ("0.025", "possible", 0.03)]
-)
-def test_a_failure_that_needs_time_is_graded_by_its_least_delay(
-    project: Project, sleep: str, severity: str, seconds: float
+@pytest.mark.parametrize(("sleep", "seconds"), [("0.2", 0.3), ("0.025", 0.03)])
+def test_a_failure_that_needs_time_is_possible_and_has_its_least_delay(
+    project: Project, sleep: str, seconds: float
 ) -> None:
     project.add("test_it.py", (CASES / "assumes_speed.py").read_text().replace("0.2", sleep))
     answer = project.search(*PYTEST, "test_it.py")
-    assert (answer.code, answer.finding["severity"]) == (0 if severity == "note" else 5, severity)
+    assert (answer.code, answer.finding["severity"]) == (5, "possible")
     assert [hold["seconds"] for hold in answer.finding["holds"]] == [seconds]
 
 

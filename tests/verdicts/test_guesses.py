@@ -124,7 +124,7 @@ def test_a_producer_gets_a_brief_pause(tmp_path, producer, is_correct):
         )
     answer = project.explore("--max-executions 6")
     assert answer.code == int(not is_correct), answer
-    assert is_correct or "submit (orders.py" in answer.lines["violation"]["advice"]
+    assert is_correct or "submit (orders.py" in str(answer.lines["violation"]["point"])
 
 
 SURVEY = """
