@@ -125,6 +125,6 @@ def test_each_engine_loses_data_at_a_fault_point_until_it_is_repaired(
     options = "--max-executions", 3, "--no-minimize", "--json"
     found = demi(*broken.split()[1:], *options)
     assert found.code == 1, found.text
-    assert "addvalue" in found.last("violation")["advice"].lower().replace("_", "")
+    assert "addvalue" in str(found.last("violation")["point"]).lower().replace("_", "")
     clean = demi(*repaired.split()[1:], *options)
     assert clean.code == 0, clean.text

@@ -164,7 +164,7 @@ def test_a_move_whose_step_does_not_come_hits_the_present_leader(store, monkeypa
         cluster = describe_cluster(target.profile(subject.config), subject.world.names)
         for recorded in "n1", "n2", "n3":
             # On a healthy cluster, nobody votes.
-            wait = WaitStep.for_cue(Trigger(AtStep(StepKind.VOTES), 1, recorded), 0.0, 1)
+            wait = WaitStep.for_trigger(Trigger(AtStep(StepKind.VOTES), 1, recorded), 0.0, 1)
             pause = InjectionStep(0.0, 2, "pause", "", kinds.PAUSE.at(recorded, group="pause"))
             steps = StepList(Step(0.0, 0, "", ""), (wait, pause), Step(0.1, 3, "", ""), False)
             run = CandidateRun([Proceed(3.0), FollowSteps(steps)], CandidateSettings(cluster, 5000))
@@ -202,8 +202,8 @@ def test_a_move_that_is_repeated_by_time_keeps_only_a_cue_that_comes_again(store
         later = [one for one in injections if one.external.group not in early]
         whole = repeat(subject, injections)
         departed = repeat(subject, later)
-    assert [cue for cue, _ in whole] == [one.cue for one in injections if one.cue]
-    assert len(departed) < sum(one.cue is not None for one in later) / 2
+    assert [cue for cue, _ in whole] == [one.external.cue for one in injections if one.external.cue]
+    assert len(departed) < sum(one.external.cue is not None for one in later) / 2
     assert all(cue.actor == node for cue, node in [*whole, *departed])
 
 

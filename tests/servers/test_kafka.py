@@ -105,4 +105,4 @@ def test_the_worker_is_killed_at_its_requests(kafka, commit):
     )
     assert result.exit_code == (commit == "before"), result.blind
     for found in result.violations:
-        assert "waiting: charge (worker.py:" in found.run.violation.detail.advice
+        assert found.run.violation.detail.point.waiting[0].startswith("charge (worker.py:")
