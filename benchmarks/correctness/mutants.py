@@ -60,7 +60,7 @@ MUTANTS = (
     Mutant(
         "sleep sets: nothing sleeps",
         "dpor/depth_first.py",
-        "if asleep and self._sleeping:",
+        "if asleep and self.sleeping:",
         "if False:",
         "tests/dpor/test_explore.py",
     ),
@@ -123,8 +123,8 @@ MUTANTS = (
     Mutant(
         "oracle: another violation is accepted",
         "minimizer/problem.py",
-        "return violation.fingerprint == self.fingerprint and not is_milder",
-        "return not is_milder",
+        "return violation.fingerprint in names and is_whole and not is_milder",
+        "return is_whole and not is_milder",
         "tests/minimizer/test_minimize.py",
     ),
     Mutant(
@@ -180,14 +180,14 @@ MUTANTS = (
     ),
     Mutant(
         "svg: a flight goes from the receiver to the sender",
-        "export/html.py",
+        "export/diagram_svg.py",
         'd="M{start} {above} L{x} {y}"',
         'd="M{x} {y} L{start} {above}"',
         "tests/export/test_formats.py",
     ),
     Mutant(
         "svg: a flight begins one row too low",
-        "export/html.py",
+        "export/diagram_svg.py",
         "above = row.get(sent,",
         "above = row.get(sent + 1,",
         "tests/export/test_formats.py",

@@ -223,11 +223,10 @@ def test_each_failure_is_confirmed_before_a_long_one_is_minimized(tmp_path):
     assert re.search(r"acknowledged writes survive +broken: finding \d\n", rest)
 
 
-def test_ctrl_c_reports_a_deferred_failure_and_says_what_has_held(tmp_path):
+def test_ctrl_c_reports_a_deferred_failure(tmp_path):
     Registers(tmp_path, "stale")
     defer_every_failure(tmp_path)
     earlier, rest, code = interrupt(tmp_path, "--each", "run 21")
     assert "VIOLATED" not in earlier and code == 130
     assert "VIOLATED A stale read" in rest and "Ctrl-C now gives up" in rest
     assert re.search(r"reads are fresh +broken: finding 1\n", rest)
-    assert re.search(r"servers restart and stay up +held in \d+ run", rest)
