@@ -82,7 +82,7 @@ def write(source: Source) -> str:
             + ("" if trace is not source.trace else _certificate(source, shown)),
         },
         one_run(explanation, shown)
-        | source_data(explanation, source.masker)
+        | source_data(explanation, source.masker, source.homes)
         | network_data(explanation)
         | {"isThreads": trace is not source.trace},
     )

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 from typing import Any
 
+from demi.core.redaction import Redactor
 from demi.core.secrets import Masker
 from demi.render.cells import Row, join_rows, safe
 from demi.render.explanation import Explanation
@@ -50,10 +51,10 @@ def _excerpt(reader: SourceReader, frame: SourceLine) -> dict[str, Any]:
     }
 
 
-def source_data(explanation: Explanation, masker: Masker) -> dict[str, Any]:
+def source_data(explanation: Explanation, masker: Masker, homes: Redactor) -> dict[str, Any]:
     """Return the excerpts of the source, and for each step's frames an excerpt, a caption and a flag."""
     trace = explanation.trace
-    reader = SourceReader(masker)
+    reader = SourceReader(masker, homes=homes)
     effects: defaultdict[str, list[Entry]] = defaultdict(list)
     for entry in trace.entries:
         effects[entry.cause].append(entry)

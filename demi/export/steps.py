@@ -19,6 +19,7 @@ from demi.core.clusters.guarantees import GuaranteeRow
 from demi.core.errors import TraceError
 from demi.core.events import REST, EventName, Kind
 from demi.core.invariant import Violation
+from demi.core.redaction import Redactor
 from demi.core.secrets import Masker
 from demi.render.cause import (
     describe_failed_connections,
@@ -90,6 +91,8 @@ class Source:
     """The table of the latest search that has shown this finding."""
     masker: Masker = field(init=False, repr=False, compare=False)
     """Knows the trace's secrets, for masking the source that a page quotes."""
+    homes: Redactor = field(init=False, repr=False, compare=False)
+    """Hides the trace's home folders in that source."""
 
     @property
     def drawn(self) -> Trace:
@@ -105,6 +108,7 @@ class Source:
         # Every export, report and page is made from a Source, so none can forget to mask.
         object.__setattr__(self, "masker", masker_for(self.trace.header, self.trace.entries))
         homes = find_homes(self.trace, self.name)
+        object.__setattr__(self, "homes", homes)
         object.__setattr__(self, "name", homes.text(self.name))
         object.__setattr__(self, "trace", hide_homes(mask_trace(self.trace), homes))
         if self.original is not None:

@@ -17,6 +17,7 @@ from functools import cache
 from pathlib import Path, PurePosixPath
 from typing import Any, NamedTuple
 
+from demi.core.redaction import Redactor
 from demi.core.secrets import Masker, mask_literals
 from demi.render.cells import Row, StyledSpan, safe
 from demi.trace.compiled_source import OTHER_VERSION, has_landmark, list_places
@@ -123,9 +124,10 @@ def shared_indentation(rows: Sequence[Row]) -> int:
 
 
 class SourceReader:
-    """Reads each source file at most once, and masks the secrets in what it shows."""
+    """Reads each source file at most once, and masks the secrets and some home folders in what it shows."""
 
-    def __init__(self, masker: Masker, plain: bool = False) -> None:
+    def __init__(self, masker: Masker, plain: bool = False, homes: Redactor | None = None) -> None:
+        self._homes = homes or Redactor()
         self._masker = masker
         self._plain = plain
         self._files: dict[Path, list[str] | None] = {}
@@ -186,7 +188,7 @@ class SourceReader:
 
     def _lex(self, file: str, lines: Sequence[str], first: int) -> list[Row]:
         masked = (mask_literals(self._masker.text(line.rstrip())) for line in lines)
-        texts = [safe(line.expandtabs(4), self._plain) for line in masked]
+        texts = [safe(self._homes.text(line).expandtabs(4), self._plain) for line in masked]
         language = LANGUAGES.get(PurePosixPath(file).suffix, "text")
         lexer = _lexer_for(language)
         spans: list[list[StyledSpan]] = [[]]
