@@ -11,6 +11,7 @@ from typing import Annotated, Any
 
 import typer
 
+from demi.cli.options import is_given
 from demi.console.messages import command, description_message, notice, summary
 from demi.console.session import CommandSession
 from demi.console.writer import Line, Message, columns
@@ -39,12 +40,12 @@ def findings(
     numbers: Numbers = None,
     target: Annotated[str, typer.Option(help="List only the findings of this target.")] = "",
     link: Annotated[
-        str | None,
+        str,
         typer.Option(
             help="For the action mark: a link to store with the finding, such as an issue.",
             metavar="URL",
         ),
-    ] = None,
+    ] = "",
     unknown: Annotated[
         bool, typer.Option("--unknown", help="For the action mark: remove the finding's mark.")
     ] = False,
@@ -81,7 +82,10 @@ def findings(
     else:
         with open_findings(session.project.store_folder()) as store:
             chosen = list(dict.fromkeys(numbers or [table.latest_finding(store).id]))
-            _show(session, store, action, _apply(session, store, action, chosen, link, not unknown))
+            # An empty link removes the stored one, which otherwise stays.
+            new_link = link if is_given(context, "link") else None
+            changed = _apply(session, store, action, chosen, new_link, not unknown)
+            _show(session, store, action, changed)
     return int(ExitCode.OK)
 
 

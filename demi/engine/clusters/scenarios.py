@@ -54,8 +54,11 @@ def export_scenario(subject: Subject, trace: Trace) -> ExportedScenario:
     if own.keeps_reading and not own.has_confirmation:
         what = "a scenario cannot let the clients only read, and a write may end this failure"
         raise UsageError(what, remedy=remedy)
+    # The minimizer has seen its own form fail, and an older calibration may never have tried that.
+    untried = [] if forms.calibration.count_runs(own) else forms.runs[:1]
+    preferred = *untried, *forms.counting, *forms.runs
     # Only a burst lets messages overtake each other in a scenario.
-    printable = (run for run in (*forms.counting, *forms.runs) if run.steps.overtaking is None)
+    printable = (run for run in preferred if run.steps.overtaking is None)
     run = next(printable)
     try:
         source = write_scenario(_with_aimed_kills(run.steps, trace), run.watch_seconds)
