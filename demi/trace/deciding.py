@@ -56,6 +56,7 @@ BASES: dict[Basis, str] = {
 }
 """Why a step counts as the deciding one."""
 LEADS: tuple[Basis, ...] = (
+    "unsent",
     "unrouted",
     "disturbed",
     "reacts",

@@ -55,7 +55,7 @@ def test_the_first_screen_has_the_violation_the_cause_and_the_inputs(
 ) -> None:
     text = screen(path, (), size)
     facts = (
-        ("│ cause   ", "│ needs   one cut") if path == CLUSTER else ("│ cause   step", "│ inputs  ")
+        ("│ lead    ", "│ needs   one cut") if path == CLUSTER else ("│ cause   step", "│ inputs  ")
     )
     for part in ("VIOLATED", *facts, "▶", " q quit "):
         assert part in text
