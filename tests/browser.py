@@ -106,8 +106,13 @@ class Tab:
     def finds(self, text: str) -> bool:
         """Whether scrolling brings a text onto the screen."""
         first = f"{WITH_TEXT}({json.dumps(text)}).find(one => one.checkVisibility())"
-        self.ask(f"{first}?.scrollIntoView({{block: 'center'}})")
-        return self.sees(text)
+        for _ in range(
+            3
+        ):  # A page that renews itself can move the text between scrolling and looking.
+            self.ask(f"{first}?.scrollIntoView({{block: 'center'}})")
+            if self.sees(text):
+                return True
+        return False
 
     def wait_for(self, text: str) -> None:
         self.until(f"{WITH_TEXT}({json.dumps(text)}).some(one => one.checkVisibility())")
