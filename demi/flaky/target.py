@@ -11,7 +11,7 @@ from typing import NamedTuple, cast
 
 from demi.authoring.scripts import ReadyMadeServer
 from demi.core.errors import TargetError, UsageError
-from demi.core.invariant import HANG, Detail, Severity, StateInvariant, View
+from demi.core.invariant import ASSERTION, HANG, Detail, Severity, StateInvariant, View
 from demi.core.real_time import SLOWDOWN
 from demi.core.target import Config, Profile, Target
 from demi.flaky.commands import Harness, Program, prepare_programs, prepare_tool
@@ -221,6 +221,7 @@ def _check(view: View) -> Detail | None:
         group=", ".join(lines[:_MAX_ROWS]),
         sites=_source_sites(world, outcome),
         diagnosis=HANG if outcome.ending is Ending.HANG else None,
+        is_assertion=outcome.error == ASSERTION,
         is_leak=outcome.ending is Ending.LEAK,
     )
 

@@ -358,7 +358,7 @@ def _disturbed_request(trace: Trace, sites: Sequence[Site]) -> DecidingStep | No
     """A test's assertion fails after a fault of a connection, and so only shows the result of it."""
     assert trace.violation is not None
     detail = trace.violation.detail
-    if detail.error != "AssertionError" or not has_connection_fault(trace):
+    if not (detail.is_assertion and has_connection_fault(trace)):
         return None
     for fault in reversed(disturbances(trace, detail.nodes)):
         for site in sites:

@@ -50,7 +50,7 @@ def find_reacting_line(trace: Trace, sites: Sequence[Site]) -> DecidingStep | No
     detail = trace.violation.detail
     reaction = reaction_of(trace)
     function = leading_function(reaction) if reaction else None
-    is_result = detail.is_hang or detail.error == "AssertionError"
+    is_result = detail.is_hang or detail.is_assertion
     if function is None or not is_result or not (faults := disturbances(trace, detail.nodes)):
         return None
     requests = {site.step: site.statement for site in sites if site.statement}

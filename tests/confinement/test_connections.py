@@ -98,7 +98,7 @@ QUICK = {("psycopg", "at_import", "tcp", USERS[0]), ("ctypes", "at_import", "tcp
 def test_an_application_reaches_no_server(client, when, transport, site):
     server = write_client(site, client, transport)
     write_application(site, when)
-    command = ["run", "app:app", "--seed", "1", "--steps", "1"]
+    command = ["run", "app:app", "--seed", "1", "--steps", "1", "--verbose"]
     if when == "lazily":
         command = ["fuzz", "app:app", "--seed", "1", "-n", "2", "-j", "1", "--max-time", "20s"]
     command += ["--allow-escape", "subprocess"] * (client == "subprocess")

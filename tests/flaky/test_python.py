@@ -174,7 +174,7 @@ def test_worker_has_finished():
     ("fix", "verdict"),
     [
         ("time.sleep(0.001)", "still"),
-        ("time.sleep(0.5)", "unclear"),
+        ("time.sleep(0.5)", "still"),
         ("worker.join()", "gone"),
         ("time.sleep(5)", "unclear"),
         ("time.sleep(5); worker.join()", "gone"),

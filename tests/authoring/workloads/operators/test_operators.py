@@ -366,7 +366,7 @@ def test_an_action_in_toml_is_shown_and_repeated_natively(run, tmp_path):
     assert run("-m", "demi", "export", "--to", "native", "-o", "native").returncode == 0
     path = tmp_path / "native" / "plan.json"
     plan = json.loads(path.read_text())
-    (admit,) = plan["faults"]
+    (admit,) = (step for step in plan["faults"] if step["do"] == "admin")
     first = {**admit, "nodes": ["n1"], "action": "", "grace": 10}
     plan["faults"] = [{**first, "do": "terminate"}, {**first, "do": "restart"}, admit]
     path.write_text(json.dumps(plan))
