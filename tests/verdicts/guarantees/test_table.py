@@ -67,7 +67,8 @@ def test_a_stale_read_is_not_minimized_into_a_lost_write(tmp_path):
     trace = load(path)
     assert trace.violation.fingerprint == STALE
     steps = listed_steps_of(trace)
-    assert len(steps.operations) <= 2 and 0 < sum(fill.writes for fill in steps.injections) <= 13
+    # Between the write and the read, one operation meets the connection that the crash has closed.
+    assert len(steps.operations) <= 3 and 0 < sum(fill.writes for fill in steps.injections) <= 13
 
 
 def test_a_stale_read_that_ctrl_c_leaves_half_minimized_is_one_finding(tmp_path):
