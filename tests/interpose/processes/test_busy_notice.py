@@ -62,7 +62,9 @@ def test_only_a_select_that_polls_is_named(tmp_path, monkeypatch):
     urgent, kept = list_busy_notices(tmp_path, "./store polls")
     assert urgent == kept
     assert len(kept) == 1
-    assert re.search(r"main\.housekeeping \(store\.go:1[23]\)", kept[0])
+    assert re.search(
+        r"main\.housekeeping \(store\.go:(8|9|12|13)\)", kept[0]
+    )  # The loop can stop anywhere.
     # Now the loop is known, and is stopped before it has used any time.
     monkeypatch.setattr(stops, "leave_loop", None)
     assert list_busy_notices(tmp_path, "./store polls") == (kept, kept)

@@ -35,6 +35,7 @@ _INLINED_CALL = {40: struct.Struct("<12x2i"), 44: struct.Struct("<4x2i4x")}
 _DATA_BASES_IN_MODULE = range(288, 384, 8)
 """Each release moves the field `gofunc` of `runtime.moduledata`, at which that data begins."""
 _SAMPLED_CALLS = 50
+_POINTER_BYTES = 8
 
 
 class _Record(NamedTuple):
@@ -42,6 +43,7 @@ class _Record(NamedTuple):
 
     entry: int
     name: int
+    frame_sizes: int
     files: int
     lines: int
     unit: int
@@ -162,7 +164,7 @@ class _LineTable:
     def _find_record(self, address: int) -> _Record:
         index = bisect_right(self._starts, address - self._text_start) - 1
         position = self._functions + self._records[index]
-        start, name, _, _, _, files, lines, tables, unit = struct.unpack_from(
+        start, name, _, _, sizes, files, lines, tables, unit = struct.unpack_from(
             "<9I", self._data, position
         )
         position += _RECORD_BYTES[self._data[:4]]
@@ -171,7 +173,12 @@ class _LineTable:
         inlined, tree = (
             (offsets[_INLINE_TABLE], offsets[tables + _INLINE_TREE]) if has_tree else (0, 0)
         )
-        return _Record(self._text_start + start, name, files, lines, unit, inlined, tree)
+        return _Record(self._text_start + start, name, sizes, files, lines, unit, inlined, tree)
+
+    def measure_frame(self, address: int) -> int:
+        """Return how many bytes the function at an address has taken from its stack by then."""
+        record = self._find_record(address)
+        return self._value(record.frame_sizes, address - record.entry)
 
     def group_ranges(self, entry: int) -> dict[int, list[tuple[int, int, int]]]:
         """Return the addresses and line of each part of a function, by its inlined call, or else -1."""
@@ -372,10 +379,21 @@ class GoRuntime:
 
     def stack_at_instruction(self, thread: Thread) -> list[CodePoint]:
         """Return the frames of a thread that has stopped anywhere, innermost first."""
-        return [
-            *filter(None, [self._table.point_at(thread.tracee.pc - self._load_bias)]),
-            *self.stack(thread),
-        ]
+        tracee = thread.tracee
+        address = tracee.pc - self._load_bias
+        callers = self.stack(thread)
+        if (point := self._table.point_at(address)) is None:
+            return callers
+        # Until a function has set up its frame pointer, the chain lacks its caller.
+        if (frame_bytes := self._table.measure_frame(address)) <= _POINTER_BYTES:
+            slot = tracee.sp + frame_bytes
+            back = tracee.link or int.from_bytes(
+                thread.process.read(slot, _POINTER_BYTES), "little"
+            )
+            caller = self._table.point_at(back - 1 - self._load_bias)
+            if caller is not None and callers[:1] != [caller]:
+                callers.insert(0, caller)
+        return [point, *callers]
 
 
 def return_addresses(thread: Thread) -> Iterator[int]:
