@@ -59,18 +59,20 @@ def needs(server):
     require_program(server)
 
 
-def check(done, grade):
+OF_NO_ORDER = {"alarm_background_state", "alarm_count_and_page", "alarm_sequence_gap"}
+"""Their requests get a successful response that no sequential order gives, which is a possible violation."""
+
+
+def check(done, grade, case=""):
     titles = [line["group"].removeprefix("Serial/").partition(":")[0] for line in findings(done)]
-    assert (done.code, titles[0] if titles else CLEAN) == (
-        int(grade not in (NOTE, CLEAN)),
-        grade,
-    ), done.text
+    code = 5 if case in OF_NO_ORDER else int(grade not in (NOTE, CLEAN))
+    assert (done.code, titles[0] if titles else CLEAN) == (code, grade), done.text
 
 
 @pytest.mark.parametrize(("case", "grade"), IN_PROCESS.items())
 def test_an_application_in_process(project, case, grade):
     project.use_case(case)
-    check(project.fuzz("-n", 64 if grade in (NOTE, CLEAN) else 160), grade)
+    check(project.fuzz("-n", 64 if grade in (NOTE, CLEAN) else 160), grade, case)
     assert not [*project.folder.glob("*.db")]
 
 
@@ -79,7 +81,7 @@ def test_an_application_with_a_server(project, case):
     server, grade = WITH_SERVER[case]
     needs(server)
     project.use_case(case)
-    check(project.fuzz(*(("-n", 2) if grade in (NOTE, CLEAN) else ())), grade)
+    check(project.fuzz(*(("-n", 2) if grade in (NOTE, CLEAN) else ())), grade, case)
 
 
 @pytest.mark.parametrize(
