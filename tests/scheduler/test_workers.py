@@ -169,7 +169,9 @@ def answer(words: list[str], moment: int) -> tuple[list[str], bool]:
     with subprocess.Popen(words, stdout=subprocess.PIPE, text=True) as running:
         command, killed = psutil.Process(running.pid), False
         while moment and not killed and running.poll() is None:
-            for child in command.children()[moment % 2 :][:1]:
+            # The command's own child is the confined search, which has the workers.
+            workers = command.children(recursive=True)[1:]
+            for child in workers[moment % 2 :][:1]:
                 time.sleep(0.04 * moment)
                 with suppress(psutil.NoSuchProcess):  # it was no worker, but a short command
                     child.kill()
