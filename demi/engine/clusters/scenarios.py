@@ -79,7 +79,8 @@ def _with_aimed_kills(steps: StepList, trace: Trace) -> StepList:
         pair = pairs.get(step.external.id)
         if not pair or find_disk_error(step.external):
             return step
-        return replace(step, external=replace(step.external, args={"pair": pair}))
+        arguments = {**step.external.args, "pair": pair}
+        return replace(step, external=replace(step.external, args=arguments))
 
     return steps.without([name for name, pair in pairs.items() if not pair]).changing(
         InjectionStep, aim
