@@ -323,14 +323,13 @@ class _StepWriter(_EventWriter):
 
     def _write_injection(self, step: InjectionStep, gap: float) -> Iterator[str]:
         external = step.external
-        if step.follows and step.follows.sender:
+        # After a longer gap the step comes by time, as in a variation. Waiting would prolong the faults.
+        if step.follows and step.follows.sender and gap <= INSTANT_SECONDS:
             *link, kind = step.follows
-            within = INSTANT_SECONDS if gap <= INSTANT_SECONDS else FIRST_TRIGGER_SECONDS
             for node in link:
                 yield from self._bind(node)
             for _ in range(step.count):
-                yield self._wait_for(AtEvent(kind, tuple(link)), within)
-                within = INSTANT_SECONDS
+                yield self._wait_for(AtEvent(kind, tuple(link)), INSTANT_SECONDS)
         if is_repair(external) and external.group in self._by_group:
             # A repair goes to the servers that got its fault.
             present = self._variables

@@ -41,11 +41,10 @@ from demi.fuzzer.recipe_run import execute_recipe
 from demi.fuzzer.record import record_run
 from demi.fuzzer.survey import prepare_run
 from demi.fuzzer.warm_up import keeping_start_rule, start_of
-from demi.history.clusters.steps import InjectionStep, StepList
+from demi.history.clusters.steps import ROUNDING_SECONDS, InjectionStep, StepList
 from demi.scheduler.clusters.ending import list_client_lines
 from demi.scheduler.clusters.executor import FixedInstructions, recovery_patience
 from demi.scheduler.clusters.instructions import (
-    ROUNDING_SECONDS,
     Branch,
     FollowItems,
     FollowSteps,

@@ -46,6 +46,7 @@ from demi.faults.recognize import RELEASING_KINDS, is_fault, kind_of
 from demi.history.clusters.steps import (
     INSTANT_SECONDS,
     LONG_WAIT_SECONDS,
+    ROUNDING_SECONDS,
     InjectionStep,
     OperationStep,
     Step,
@@ -354,13 +355,13 @@ class _Reader:
             ]
             yield from elections
             if following is not None:
-                yield from self._find_trigger(step, following, bool(elections))
+                yield from self._find_trigger(step, following, elections)
 
     def _has_trigger(self, position: int) -> bool:
         return CUE in self._entries[position - 1].extra
 
     def _find_trigger(
-        self, previous: InjectionStep, step: InjectionStep, has_election: bool
+        self, previous: InjectionStep, step: InjectionStep, elections: Sequence[WaitStep]
     ) -> Iterator[WaitStep]:
         line = step.last_line
         gap = step.seconds - previous.seconds
@@ -370,9 +371,11 @@ class _Reader:
             return
         delay = line.delay.seconds
         seconds = step.seconds - line.delay.seconds
+        if any(abs(election.seconds - seconds) < ROUNDING_SECONDS for election in elections):
+            return  # The line announces that election, and would not come a second time.
         is_at_once = delay < INSTANT_SECONDS
         # A line that the injection before has caused at once marks no moment of its own.
-        is_marker = is_fault(step.external) and not has_election and gap - delay > LONG_WAIT_SECONDS
+        is_marker = is_fault(step.external) and not elections and gap - delay > LONG_WAIT_SECONDS
         if is_at_once or is_marker:
             position = min(bisect_left(self.times, seconds - 1e-9), step.position - 1)
             yield WaitStep(seconds, position, step.group, "", line, gap if is_at_once else delay)

@@ -26,6 +26,8 @@ from demi.faults.in_force import ends
 from demi.faults.kinds import FaultKind
 from demi.faults.recognize import is_fault, kind_of
 
+ROUNDING_SECONDS = 2e-6
+"""A trace rounds its times, and a wait must not miss its timer by that."""
 INSTANT_SECONDS = 0.02
 """Events that are so close belong to one exchange of messages."""
 LONG_WAIT_SECONDS = 2.5

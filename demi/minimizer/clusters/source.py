@@ -16,7 +16,7 @@ from demi.core.target import EPISODES
 from demi.faults.clusters.points import list_relay_points
 from demi.faults.clusters.run_recorder import Injection
 from demi.history.clusters.reader import listed_steps_of, read_faults, read_steady_run
-from demi.history.clusters.steps import InjectionStep, Step, StepList
+from demi.history.clusters.steps import ROUNDING_SECONDS, InjectionStep, Step, StepList
 from demi.minimizer.clusters.best_run import profile_of
 from demi.minimizer.clusters.candidate import (
     GAP_SECONDS,
@@ -28,7 +28,6 @@ from demi.minimizer.clusters.candidate import (
 from demi.minimizer.model import ShorterRun
 from demi.minimizer.problem import Problem
 from demi.scheduler.clusters.instructions import (
-    ROUNDING_SECONDS,
     Branch,
     Inject,
     Instruction,

@@ -12,8 +12,6 @@ from demi.core.target import Target
 from demi.faults.clusters.run_recorder import Injection
 from demi.history.clusters.steps import StepList
 
-ROUNDING_SECONDS = 2e-6
-"""A trace rounds its times, and a wait must not miss its timer by that."""
 MESSAGE_PATIENCE_SECONDS = 30.0
 """A fault of a message waits for so long until one is in flight. It is a guess."""
 
