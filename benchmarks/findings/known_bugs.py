@@ -112,7 +112,7 @@ class Trial:
         for file in others:
             shutil.copy(ROOT / file, self.found)
         self._replace_texts(self.found, self.subject.variant)
-        search = "fuzz", "target.py", f"--seed={self.options.seed}", *self.subject.options
+        search = "fuzz", "target.py:target", f"--seed={self.options.seed}", *self.subject.options
         minimizing = ["--no-minimize"] if self.options.no_minimize else []
         done = self._run_demi(self.found, release, *search, *minimizing)
         if not self._is_found():
@@ -134,6 +134,8 @@ class Trial:
                 raise SystemExit(f"{self.subject.files[0]} no longer contains {old!r}")
             for path, text in texts.items():
                 path.write_text(text.replace(old, new), "utf-8")
+        if self.subject.build:
+            subprocess.run(self.subject.build, cwd=project, check=True)
 
     def _recheck(self, project: Path, edit: Edit, release: str) -> tuple[str, int, str]:
         shutil.rmtree(project, ignore_errors=True)

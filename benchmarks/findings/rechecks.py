@@ -1,7 +1,8 @@
-"""Count the answers of `demi again` for ten findings on real systems, after edits, partial fixes and fixes.
+"""Count the answers of `demi again` for twelve findings, after edits, partial fixes and fixes.
 
     python benchmarks/findings/rechecks.py RELEASES WORK [SUBJECT ...] --seed 62000
 
+Ten are of real systems. Two are planted in small stores, with partial fixes that only a power loss exposes.
 `subjects.py` lists the findings and their edits, and `known_bugs.py` describes the steps and the releases.
 An edit that fixes nothing changes the logging, names or timers. `--steps find edits` tries only those.
 """

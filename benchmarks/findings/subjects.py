@@ -24,6 +24,7 @@ class Subject:
         mark: A regular expression that the trace of this bug matches.
         options: Further arguments of `demi fuzz`.
         variant: Texts that are replaced in the files before the search.
+        build: The command that compiles the server, after each change of the files.
     """
 
     files: tuple[str, ...]
@@ -34,6 +35,7 @@ class Subject:
     fix: Edit | None = None
     partial_fix: Edit | None = None
     variant: Mapping[str, str] = field(default_factory=dict)
+    build: tuple[str, ...] = ()
 
 
 def replacing(old: str, new: str) -> Edit:
@@ -299,7 +301,55 @@ JEPSEN = {
 }
 """Findings of Jepsen's analyses. Their targets name the kinds of faults, and have no scenario."""
 
+STORES = "benchmarks/clusters/stores"
+GO_BUILD = "go", "build", "-o", "server"
+WITHOUT_POWER_LOSS = 'faults=["crash", "pause", "isolate", "cut"]'
+LISTS_POWER_LOSS = {'faults=["crash",': 'faults=["power_loss", "crash",'}
+"""Only the partial fixes list the fault that exposes them, so that the finding cannot already have it."""
+RESTORES_VOTE = {"n.term = r.Term\n": "n.term, n.vote = r.Term, r.Vote\n"}
+SAVES_VOTE = "n.host.Write(Record{Term: n.term, Vote: n.vote})\n"
+OVERWRITES = 'write("snapshot", line(snapshot)) // in place'
+
 RECHECKS = {
+    "chain-forgotten-vote": Subject(
+        (
+            *(f"{STORES}/common/{name}" for name in ("target.py", "go.mod", "host.go", "main.go")),
+            *(f"{STORES}/raft/{name}" for name in ("mistakes.go", "raft.go", "store.go")),
+        ),
+        {"timers": replacing("{heartbeat}", "260ms")},
+        variant={
+            **{fixed: faulty for faulty, fixed in RESTORES_VOTE.items()},
+            "settings=settings": f"{WITHOUT_POWER_LOSS}, settings=settings",
+        },
+        build=GO_BUILD,
+        fix=Edit(RESTORES_VOTE),
+        partial_fix=Edit(
+            {**RESTORES_VOTE, f"{SAVES_VOTE}\tn.host.Sync()\n": SAVES_VOTE, **LISTS_POWER_LOSS}
+        ),
+    ),
+    "relay-overwritten-snapshot": Subject(
+        (
+            f"{STORES}/snapshots/target.py",
+            f"{STORES}/snapshots/store.go",
+            "tests/fuzzer/relays/project/operations.py",
+        ),
+        {"threshold": replacing("-every {every}", "-every 130")},
+        variant={
+            'replace("snapshot", line(snapshot))': OVERWRITES,
+            "go = demi.": "target = demi.",
+            '"500"': '"100"',
+            "    read=read,\n": f"    read=read,\n    {WITHOUT_POWER_LOSS},\n",
+        },
+        build=(*GO_BUILD, "store.go"),
+        fix=replacing(OVERWRITES, 'replace("snapshot", line(snapshot))'),
+        partial_fix=Edit(
+            {
+                OVERWRITES: 'check(os.WriteFile("draft", line(snapshot), 0o644))\n'
+                '\tcheck(os.Rename("draft", "snapshot"))',
+                **LISTS_POWER_LOSS,
+            }
+        ),
+    ),
     "etcd-stale-read": Subject(
         ("benchmarks/findings/known/etcd_reads.py", "benchmarks/findings/known/etcd_calls.py"),
         ETCD_EDITS,

@@ -83,7 +83,8 @@ func line(value any) []byte {
 func write(path string, text []byte) {
 	out, err := os.Create(path)
 	check(err)
-	out.Write(text)
+	_, err = out.Write(text)
+	check(err)
 	check(out.Sync())
 	out.Close()
 }
@@ -126,7 +127,8 @@ func add(added ...Entry) {
 		entries = append(entries[:entry.Index-snapshot.Index-1], entry)
 		text = append(text, line(entry)...)
 	}
-	file.Write(text)
+	_, err := file.Write(text)
+	check(err)
 	check(file.Sync())
 }
 
