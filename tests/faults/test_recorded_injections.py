@@ -164,6 +164,29 @@ def test_another_fault_takes_the_place_of_the_recorded_one(steps):
     assert (end.seconds - begin.seconds, cut.seconds - end.seconds) == (12, 4)
 
 
+def test_a_power_loss_takes_the_place_of_a_crash_in_the_middle_of_a_list():
+    events = "cut(n1,n3)", "heal(n1,n3)", "crash(n2)", "restart(n2)", "pause(n1)", "resume(n1)"
+    entries = [*writes("n2", 1)]
+    for index, event in enumerate(events):
+        entries += tick("n3", 2 + index), Entry(f"ext:{event}#1", group=f"fault{index // 2}")
+    steps = read_steps(Trace(RunHeader("store", {}, NODES), tuple(entries)))
+    crash = LongFault("crash", (demi.crash("n2"),), (demi.restart("n2"),))
+    loss = LongFault("power_loss", (demi.power_loss("n2"),), (demi.restart("n2"),))
+    assert not [*with_other_faults(steps, {"n2": [crash]})]
+    ((name, other),) = with_other_faults(steps, {"n2": [crash, loss]})
+    assert (name, other.injections[2].external.id) == ("power_loss", "ext:power_loss(n2)#1")
+    assert [step.seconds for step in other.steps] == [step.seconds for step in steps.steps]
+
+
+def test_a_line_that_announces_an_election_is_not_awaited_after_it():
+    entries = [*writes("n2", 1), tick("n2", 2, "became leader in term 1")]
+    entries += Entry("ext:cut(n1,n2)#1", group="cut"), tick("n1", 4, "became leader in term 2")
+    entries += Entry("ext:heal(n1,n2)#1", group="cut"), tick("n1", 5)
+    steps = read_steps(Trace(RunHeader("store", {}, NODES), tuple(entries)))
+    (wait,) = (step for step in steps.steps if isinstance(step, WaitStep) and step.seconds == 4)
+    assert (wait.leader, wait.event) == ("n1", None)
+
+
 def test_responses_that_arrive_after_a_crash_give_the_stopped_server_no_role():
     answer = [Entry("n2>client:chunk#1", log=(f"{own} add(1) ok",)) for own in SERVERS]
     entries = [*writes("n2", 1), tick("client", 5, *(f"{own} add(1) begins" for own in SERVERS))]

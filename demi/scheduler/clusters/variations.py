@@ -7,7 +7,7 @@ shows a limit that an edit has merely raised.
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from itertools import pairwise
@@ -288,6 +288,7 @@ def with_other_faults(
 
     A fix often covers only the fault with which its bug was found. Each list comes with that fault's name.
     """
+    yield from _with_other_stops(steps, declared)
     repaired = [step.external.group for step in steps.injections if is_repair(step.external)]
     for group in filter(None, dict.fromkeys(repaired[:1] + repaired[-1:])):
         own = [step for step in steps.injections if step.external.group == group]
@@ -297,6 +298,30 @@ def with_other_faults(
         for other in declared.get(victim, ()):
             if [*map(kind_of, other.begin)] != [*map(kind_of, faults)]:
                 yield other.kind, _substitute(steps, own, other)
+
+
+def _with_other_stops(
+    steps: StepList, declared: Mapping[str, Sequence[LongFault]]
+) -> Iterator[tuple[str, StepList]]:
+    """Yield the list with each other way to stop a server, such as a power loss, in the place of all crashes.
+
+    The run keeps its course, so this also reaches a crash in the middle of a long list.
+    """
+    crashes = [step for step in steps.injections if kind_of(step.external) is kinds.CRASH]
+    stops = defaultdict[str, dict[str, External]](dict)
+    for server in dict.fromkeys(step.external.nodes[0] for step in crashes):
+        for other in declared.get(server, ()):
+            stop, *further = other.begin
+            if other.stops_node and not further and kind_of(stop) is not kinds.CRASH:
+                stops[other.kind][server] = stop
+    for name, by_server in stops.items():
+        edited = (
+            next(_put_in_place(step, [by_server.get(step.external.nodes[0], step.external)]))
+            if isinstance(step, InjectionStep) and step in crashes
+            else step
+            for step in steps.steps
+        )
+        yield name, replace(steps, steps=tuple(edited))
 
 
 def _substitute(steps: StepList, own: Sequence[InjectionStep], other: LongFault) -> StepList:
