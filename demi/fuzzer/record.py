@@ -150,7 +150,8 @@ def confirm_draft(
     with with_config(subject, config if recorded == {**config, **derived} else recorded) as own:
         if list_followed_values(draft.violation) and can_observe(own):
             expect_replays(own.world, draft)
-            if (observed := replay_observed(own, draft, after)) is not None:
+            observed = replay_observed(own, draft, after, is_minimized=is_minimized)
+            if observed is not None:
                 return observed
         _confirm(own, draft, after, is_minimized)
     return draft

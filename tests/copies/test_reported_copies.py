@@ -7,13 +7,18 @@ from pathlib import Path
 import pytest
 
 import demi
+from demi.core.branching import recall_runs
 from demi.engine.loading.loader import load_code
+from demi.fuzzer.record import confirm_draft
+from demi.interpose.processes.world import ProcessWorld
+from demi.minimizer.driver import first_run
 from demi.render.clusters.watch_hint import suggest_watch_options
 from demi.render.explanation import Explanation
 from demi.scheduler import run_code
 from demi.scheduler.clusters.new_lines import find_ran_code
 from demi.scheduler.clusters.observed_run import replay_observed
 from demi.scheduler.execute import Subject, as_recorded
+from demi.scheduler.replay import replay
 from demi.trace.clusters.copies import copies_of
 from demi.trace.codec import digest
 from demi.trace.model import COPIES, with_footer_key
@@ -101,3 +106,20 @@ def test_the_run_that_confirms_a_failure_also_yields_its_lines(monkeypatch):
         monkeypatch.setattr(run_code, "execute", None)
         assert "append" in {line.function for line in find_ran_code(subject, trace).lines}
         assert run_code.watch_trace(subject, trace).has_restart
+
+
+@pytest.mark.parametrize("is_minimized", [True, False])
+def test_the_minimizer_does_not_execute_the_confirming_run_again(monkeypatch, is_minimized):
+    (found,) = search(UNFLUSHED)
+    trace = found.best.trace
+    target = as_recorded(load_code("target.py", Path.cwd(), "store", "store").target, trace.header)
+    with Subject(target, dict(trace.header.config)) as subject:
+        assert copies_of(confirm_draft(subject, trace, is_minimized=is_minimized))
+        taken = []
+        take = ProcessWorld.take
+        monkeypatch.setattr(ProcessWorld, "take", lambda *both: taken.append(1) or take(*both))
+        recall_runs(subject.world, True)
+        assert first_run(subject, trace).violation.fingerprint == trace.violation.fingerprint
+        assert len(taken) == (0 if is_minimized else len(trace))
+        recall_runs(subject.world, False)  # The programs have had breakpoints, and start anew.
+        assert replay(subject, trace, exact=True).divergence is None

@@ -12,7 +12,7 @@ from demi.engine.clusters.wrong_reads import name_like
 from demi.faults.arguments import is_assumed
 from demi.faults.clusters.points import find_point
 from demi.fuzzer.clusters.failing_run import read_failing_run
-from demi.fuzzer.clusters.recheck_runs import Variation, make_run, record_run_again
+from demi.fuzzer.clusters.recheck_runs import Variation, record_run_again
 from demi.scheduler.clusters.variations import with_plain_crashes
 from demi.scheduler.execute import Subject, with_config
 from demi.trace.model import Trace
@@ -28,9 +28,9 @@ def retry_with_crashes(subject: Subject, trace: Trace) -> Trace | None:
     with suppress(DemiError), with_config(subject, trace.header.config) as own:
         source = read_failing_run(own, trace, own.config)
         variation = Variation(replace(source, steps=with_plain_crashes(source.steps)), 0)
-        seen = make_run(own, variation).violation
+        retried = record_run_again(own, variation)
+        seen = retried.violation
         is_certain = seen is not None and seen.severity is Severity.FAILURE
-        if seen is not None and is_certain and is_same_violation(known, seen):
-            retried = record_run_again(own, variation)
-            return name_like(own, trace, retried) if retried.violation == seen else None
+        if is_certain and is_same_violation(known, seen):
+            return name_like(own, trace, retried)
     return None

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Sequence
+from contextlib import nullcontext
 from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
@@ -169,11 +170,17 @@ def _locate(look: Look, watcher: CopyWatcher) -> Place:
 
 
 def replay_observed(
-    subject: Subject, trace: Trace, after: StepCallback = nothing, *, locate: bool = False
+    subject: Subject,
+    trace: Trace,
+    after: StepCallback = nothing,
+    *,
+    locate: bool = False,
+    is_minimized: bool = False,
 ) -> Trace | None:
     """Replay a new trace from a cold start, and return it with its copies, or None if the run differs.
 
-    With `locate`, return a new recording of it that has the source locations.
+    With `locate`, return a new recording of it that has the source locations. If the trace `is_minimized`
+    next, the world remembers the steps for the minimizer, which replays its own result from a cold start.
     """
     assert trace.violation is not None
     world = subject.world
@@ -182,7 +189,7 @@ def replay_observed(
     recordings = [Recording(subject)] if locate else []
     share_start(world, trace.header.shared_start)
     try:
-        with starting_cold(world):
+        with nullcontext() if is_minimized else starting_cold(world):
             observers = Observers(follower, observer, *recordings)
             outcome = execute(subject, follower, trace.header.seed, observer=observers)
     except DemiError:
