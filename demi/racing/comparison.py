@@ -168,6 +168,26 @@ class Comparison:
             != Counter(self._render(row[column], {}) for row in records[1])
         ]
 
+    def unknown_fields(self, name: str) -> set[str]:
+        """Return the paths at which a concurrent part holds something that the sequential one lacks.
+
+        A list may lack elements.
+        """
+
+        def find(seen: _Node | None, expected: _Node | None, path: str) -> Iterator[str]:
+            if isinstance(seen, dict):
+                others = expected if isinstance(expected, dict) else {}
+                for key, inner in seen.items():
+                    yield from find(inner, others.get(key), f"{path}.{key}")
+            elif not shapes(seen) <= shapes(expected):
+                yield path
+
+        def shapes(node: _Node | None) -> Counter[str]:
+            nodes = node.nodes if isinstance(node, _Items) else [] if node is None else [node]
+            return Counter(self._render(inner, {}) for inner in nodes)
+
+        return set(find(self._trees[0].get(name), self._trees[1].get(name), name))
+
     @staticmethod
     def _rows(tree: Mapping[str, _Node], name: str) -> list[_Node]:
         """Return the parsed elements of the named part, or [] if it is not a list."""

@@ -18,7 +18,8 @@ from demi.racing.signed_values import signed_payload, signed_text
 Document = Mapping[str, Any]
 """The comparable parts of an outcome by name: responses, tables, variables and effects."""
 
-WORD = re.compile(r"[\w-]+")
+WORD = re.compile(r"\d+:\d\d:\d\d(?:\.\d+)?|[\w-]+")
+"""A duration such as `2:07:14.88` is one word, since two runs may show only its fraction to vary."""
 TIMESTAMP = re.compile(
     r"\d{4}-\d\d-\d\d[T ]\d\d:\d\d(?::\d\d(?:\.\d+)?)?(?:Z|[+-]\d\d(?::?\d\d)?)?"
     r"|[A-Z][a-z]{2}, \d\d? [A-Z][a-z]{2} \d{4} \d\d:\d\d:\d\d(?: GMT| [+-]\d{4})?"

@@ -54,6 +54,7 @@ Acceptance = Callable[[Difference, Sequence[str]], bool]
 """Tells whether the user accepts a difference between concurrent requests of the given operations."""
 
 SAFE_METHODS = "GET", "HEAD", "OPTIONS"
+_UPDATE_METHODS = "PUT", "PATCH"
 _IDENTIFIER = re.compile(
     r"(^|_)(id|pk|uuid|code|key|slug|number|no|num|token|location|ref|reference|ticket|serial|seq"
     r"|sequence|seat|slot|position)$|[a-z](I[dD]|Number|Code|Key|Token)$"
@@ -459,7 +460,48 @@ class _RunGrader:
             stored = state_names(self._seen, expected) if self._has_state else []
             if not comparison.differing([name], stored):
                 return False
-        return True
+        return not (self._is_miscounted_page(position) or self._shows_later_update(position))
+
+    def _is_miscounted_page(self, position: int) -> bool:
+        """Return whether a read has returned a list and its count from two different moments.
+
+        Most paginators query them separately. The count is known by being the length of a list in every
+        order. The response must hold nothing that its request gets in none, such as another user's row.
+        """
+        if self._scenario.at_once[position].get("method") not in SAFE_METHODS:
+            return False
+        name = response_name(self._scenario, position)
+        unknown: list[set[str]] = []
+        for order in self._all_orders:
+            expected = self._runs.get(order)
+            result = expected.at_once[position]
+            if result is None or not _counts_a_list(result.body):
+                return False
+            unknown.append(self._runs.compare(self._seen, expected, order).unknown_fields(name))
+        return not set.intersection(*unknown)
+
+    def _shows_later_update(self, position: int) -> bool:
+        """Return whether an update has returned its record as another update of it does in some order.
+
+        An ORM reads the record again after the commit, when the next update may have changed it. The ids
+        must be those that the request gets sequentially, since another record may be another user's.
+        """
+        ids = dict(_identifiers(self._results[position].body))
+        if not ids or self._scenario.at_once[position].get("method") not in _UPDATE_METHODS:
+            return False
+        name = response_name(self._scenario, position)
+        for order in self._all_orders:
+            expected = self._runs.get(order)
+            own = expected.at_once[position]
+            if own is None or dict(_identifiers(own.body)) != ids:
+                continue
+            for later in order[order.index(position) + 1 :]:
+                responses = [*expected.at_once]
+                responses[position] = expected.at_once[later]
+                exchanged = replace(expected, at_once=tuple(responses))
+                if self._runs.compare(self._seen, exchanged, order).has_same_shape(name):
+                    return True
+        return False
 
     def _responds_as_if_alone(self, position: int) -> bool:
         """Return whether a request, run alone, changes the state and gets a response of the same shape as
@@ -564,6 +606,20 @@ def _identifiers(body: object, prefix: str = "") -> Iterator[tuple[str, object]]
             yield from _identifiers(value, f"{name}.")
         elif _IDENTIFIER.search(name) and type(value) in (int, str) and not _is_signed(value):
             yield prefix + name, value
+
+
+def _counts_a_list(body: object) -> bool:
+    """Return whether a response body has a list, and a number that is its length."""
+    values = [*_field_values(body)]
+    lengths = {len(value) for value in values if isinstance(value, list | tuple)}
+    return any(type(value) is int and value in lengths for value in values)
+
+
+def _field_values(body: object) -> Iterator[object]:
+    """Yield the values of an object's fields, and of the objects in those."""
+    for value in body.values() if isinstance(body, Mapping) else ():
+        yield value
+        yield from _field_values(value)
 
 
 def _is_signed(value: object) -> bool:

@@ -331,3 +331,65 @@ def test_the_released_fingerprint_says_whether_responses_differ_too(shows, kind)
         return 200, {"n": n + 1} if shows else None
 
     assert Service(count).anomalies()[0].operations_key.partition(":")[0] == kind
+
+
+# ---- which responses of no sequential order may hold another user's data
+
+
+def is_unexplained(service):
+    anomalies = service.anomalies()
+    assert {anomaly.grade for anomaly in anomalies} == {Grade.NOTE}
+    return any(entry.is_unexplained for anomaly in anomalies for entry in anomaly.differences)
+
+
+@pytest.mark.parametrize(
+    ("number", "leaks", "expected"),
+    [(len, False, False), (len, True, True), (lambda rows: 50 * len(rows), False, True)],
+    ids=["count", "count and a foreign row", "sum"],
+)
+def test_only_the_outdated_count_of_a_page_is_explained(number, leaks, expected):
+    def create(c):
+        c.row["n"] = "draft of another user"
+        c.insert("main", n=7)
+        yield
+        c.row["n"] = 0
+        return 201, {}
+
+    def page(c):
+        total = number(c.tables["main"])
+        yield
+        rows = [row["n"] for row in c.tables["main"] if leaks or type(row["n"]) is int]
+        return 200, {"meta": {"total": total}, "items": rows[::-1][: 2 if leaks else total]}
+
+    assert is_unexplained(Service(create, page, method="GET")) == expected
+
+
+@pytest.mark.parametrize(("is_shared", "expected"), [(True, False), (False, True)])
+def test_an_update_may_return_a_later_state_of_its_own_record_only(is_shared, expected):
+    def rename(c):
+        index = 0 if is_shared else c.value - 1
+        c.tables["main"][index]["n"] = c.value
+        c.tables["current"] = [{"index": index}]
+        yield
+        (current,) = c.tables["current"] or [{"index": index}]
+        yield
+        c.tables["current"] = []
+        return 200, dict(c.tables["main"][current["index"]])
+
+    def retitle(c):
+        return (yield from rename(c))
+
+    tables = {"main": [{"id": 1, "n": 0}, {"id": 2, "n": 0}]}
+    assert is_unexplained(Service(rename, retitle, tables=tables, method="PUT")) == expected
+
+
+@pytest.mark.parametrize(
+    ("handler", "is_right"), [(commit_and_refresh, True), (lost_update, False)]
+)
+def test_a_duration_that_follows_the_clock_is_generated_as_a_whole(handler, is_right):
+    def timed(c):
+        yield from handler(c)
+        is_concurrent = c.now % CLOCK_SHIFT_SECONDS != 1.7e9 % CLOCK_SHIFT_SECONDS
+        return 200, {"age": f"2:07:{13 + is_concurrent}.{c.random.randrange(10**6)}"}
+
+    assert (not Service(timed, seeded=False).anomalies()) == is_right

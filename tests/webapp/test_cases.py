@@ -59,7 +59,7 @@ def needs(server):
     require_program(server)
 
 
-OF_NO_ORDER = {"alarm_background_state", "alarm_count_and_page", "alarm_sequence_gap"}
+OF_NO_ORDER = {"alarm_background_state", "alarm_sequence_gap"}
 """Their requests get a successful response that no sequential order gives, which is a possible violation."""
 
 
