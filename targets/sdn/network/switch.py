@@ -137,9 +137,7 @@ class Switch:
         self.lost = result.lost
         self.matched = result.entries
         for entry in result.entries:
-            entry.used = now
-            entry.packets += 1
-            entry.bytes += len(packet.data)
+            entry.count(len(packet.data), now)
         effects: list[Effect] = []
         for out in result.outputs:
             sent = edited(packet, out.edits) if out.edits else packet
@@ -167,7 +165,18 @@ class Switch:
         self.refusal = None
         message, buffered = messages.split_buffered(data)
         effects = self._process(message, who, now)
-        return effects + self._process(buffered, who, now) if buffered else effects
+        if not buffered:
+            return effects
+        if self.refusal is None:
+            self._count_buffered(message, buffered, now)
+        return effects + self._process(buffered, who, now)
+
+    def _count_buffered(self, flow_mod: bytes, packet_out: bytes, now: float) -> None:
+        """Let the entry of a flow-mod count the buffered packet to which its actions are applied."""
+        mod = messages.decode_flow_mod(unpack(flow_mod))
+        entry = self.forwarding.table(mod.table).entries.get((mod.priority, mod.match))
+        if entry is not None and (data := messages.decode_packet_out(unpack(packet_out)).data):
+            entry.count(len(data), now)
 
     def _process(self, data: bytes, who: int, now: float) -> list[Effect]:
         try:

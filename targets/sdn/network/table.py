@@ -36,6 +36,12 @@ class Entry:
         self.created = self.used = now
         self.packets = self.bytes = 0
 
+    def count(self, size: int, now: float) -> None:
+        """Count a packet of `size` bytes, which also restarts the idle timeout."""
+        self.used = now
+        self.packets += 1
+        self.bytes += size
+
     def deadline(self) -> float | None:
         """Return when this entry expires unless it is used before, or None if it has no timeout."""
         times = []

@@ -231,3 +231,12 @@ def test_a_reply_has_the_state_of_the_moment_at_which_the_switch_has_made_it():
     it.send(make.OFPSetConfig(PATH, 0, 64))
     assert it.take(in_flight)[0].miss_send_len == 128
     assert it.send(make.OFPGetConfigRequest(PATH))[0].miss_send_len == 64
+
+
+@pytest.mark.parametrize("is_buffered", [True, False])
+def test_a_new_entry_counts_the_buffered_packet_of_its_flow_mod(is_buffered):
+    it = Connection()
+    buffer = it.receive()[0].buffer_id
+    it.add(out(2), buffer_id=buffer if is_buffered else of.OFP_NO_BUFFER)
+    (entry,) = it.flows()
+    assert (entry.packet_count, entry.byte_count) == (is_buffered, is_buffered * len(DATAGRAM))
