@@ -8,9 +8,12 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
+from typing import cast
 
 from demi.core.invariant import Detail, Invariant, Memory, View
 from demi.targets.sdn.view import NetworkView
+
+_Working = tuple[tuple[tuple[str, int], float], ...]
 
 
 @dataclass(slots=True)
@@ -22,18 +25,23 @@ class Discovery:
     doc: str = "every working link is probed periodically"
 
     def start(self) -> Memory:
-        """Return the initial memory, which is None because this invariant keeps none."""
+        """Return the initial memory. It has each port whose link works, and the time since which it does."""
         return None
 
     def check(self, view: View, memory: Memory) -> tuple[Memory, Detail | None]:
-        """Report a working link whose last LLDP probe is older than the limit."""
+        """Report a link that has worked for the whole limit without an LLDP probe."""
         assert isinstance(view, NetworkView)
         world = view.world
-        if not view.settled or world.clock.now < self.seconds:
-            return memory, None
-        for port in world.wiring.cables:
+        ports = world.wiring.cables
+        known = dict.fromkeys(ports, 0.0) if memory is None else dict(cast(_Working, memory))
+        memory = tuple(
+            (port, known.get(port, world.clock.now))
+            for port in ports
+            if world.wiring.linked(port) and world.switch(port[0]) is not None
+        )
+        for port, since in memory if view.settled else ():
             last = world.probed.get(port)
-            if not world.wiring.linked(port) or world.switch(port[0]) is None:
+            if world.clock.now < since + self.seconds:
                 continue
             if last is None or last < world.clock.now - self.seconds:
                 when = "never" if last is None else f"{world.clock.now - last:.1f} s ago"

@@ -216,7 +216,7 @@ def islands(wiring: Wiring) -> dict[str, int]:
     """Map each running switch to the number of its connected component of working links."""
     next_to: dict[str, list[str]] = {name: [] for name in wiring.switches}
     for near, far in wiring.cables.items():
-        if near not in wiring.out and wiring.linked(near):
+        if wiring.linked(near):
             next_to[near[0]].append(far[0])
     found: dict[str, int] = {}
     for count, start in enumerate(wiring.switches):

@@ -58,7 +58,7 @@ def real_links(wiring: Wiring) -> Links:
     return {
         (near, far)
         for near, far in wiring.cables.items()
-        if near not in wiring.out and wiring.linked(near) and wiring.switches[near[0]] is not None
+        if wiring.linked(near) and wiring.switches[near[0]] is not None
     }
 
 

@@ -88,7 +88,9 @@ class Wiring:
 
     def linked(self, port: Port) -> bool:
         """Return whether a port has a host, or a working link to a running switch."""
-        return port in self.plugged or (self._has_carrier(port) and not self._is_shut(port))
+        return port in self.plugged or (
+            port not in self.out and self._has_carrier(port) and not self._is_shut(port)
+        )
 
     def _is_shut(self, port: Port) -> bool:
         switch = self.switches[port[0]]

@@ -91,3 +91,14 @@ def test_a_port_that_changes_during_the_handshake_blames_only_a_stale_list(
     settings |= {"count": 3, "spacing": 6, "settle": 6.0, "probes": 5.0}
     found = demi.fuzz("sdn", settings=settings, runs=60, seed=1, minimize=False).violations
     assert [one.violation.invariant for one in found] == ["Discovery"] * is_wrong
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("ports", "is_wrong"), [("sorted(switch.ports)", False), ("[1]", True)])
+@pytest.mark.parametrize(("inputs", "settle"), [("unplug:1", 6.0), ("crash:1 wait:2", 1.0)])
+def test_a_link_needs_probes_only_while_it_works(tmp_path, ports, is_wrong, inputs, settle):
+    (app := tmp_path / "prober.py").write_text(HEAD + PROBER.format(ports=ports))
+    settings = {"app": str(app), "topology": "line:3", "inputs": inputs, "settle": settle}
+    settings |= {"count": 6, "probes": 5.0}
+    found = demi.fuzz("sdn", settings=settings, runs=10, seed=1, minimize=False).violations
+    assert [one.violation.invariant for one in found] == ["Discovery"] * is_wrong
