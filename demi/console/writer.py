@@ -15,7 +15,8 @@ import msgspec
 
 from demi.core.errors import outcome_of
 from demi.core.quoting import visible
-from demi.core.secrets import Masker, mask_text
+from demi.core.redaction import known_secrets
+from demi.core.secrets import Masker, is_masking, mask_text
 
 SCHEMA = 1  # the version of the JSON lines
 
@@ -190,6 +191,10 @@ class JsonWriter:
         text = msgspec.json.encode(data).decode()
         if self.masker.may_change(text):
             text = msgspec.json.encode(self.masker.data(msgspec.json.decode(text))).decode()
+        # The masker is older than the target's secrets, and leaves keys alone, which may be log lines.
+        if is_masking() and known_secrets().find_in(text.encode()):
+            masked = known_secrets().masks.data(msgspec.json.decode(text))
+            text = msgspec.json.encode(masked).decode()
         if not text.isascii() and getattr(self._out, "encoding", None) not in (None, "utf-8"):
             text = json.dumps(
                 json.loads(text), separators=(",", ":")

@@ -61,6 +61,7 @@ from demi.core.exercise import (
 from demi.core.exercise_fields import add_counts
 from demi.core.invariant import Conditional, View
 from demi.core.log_lines import LogLineCounter
+from demi.core.redaction import known_secrets
 from demi.core.target import DEFAULT_HANG_SECONDS, Profile
 from demi.core.world import (
     RunDiagnostics,
@@ -225,7 +226,7 @@ class ActivityWatch:
                 self._armed[label] = self._armed.get(label, 0) + 1
         for line in step.log:
             if not line.startswith(THREAD_STOPPED_PREFIX):
-                self._log_lines.add(line)
+                self._log_lines.add(known_secrets().masks.text(line))
             self.activity.failed_inputs += line.startswith(INPUT_RAISED_PREFIX)
         self._has_unread_log = bool(step.log) and step.failure is None
         if step.failure is not None:
@@ -271,7 +272,7 @@ class ActivityWatch:
             if messages > EXCHANGE_SHARE * max(self._steps, MIN_EXCHANGE_STEPS):
                 seen.happened[EXCHANGE, " and ".join(self._world.names[node] for node in nodes)] = 1
         for line in diagnostics.unseen_errors:
-            self._log_lines.add(line)
+            self._log_lines.add(known_secrets().masks.text(line))
         seen.vacuous = dict.fromkeys(self._premises, 1)
         has_checked = len(self._premises) < self._judges
         for invariant in self._conditional:

@@ -194,3 +194,34 @@ def test_a_clusters_password_is_in_neither_its_trace_nor_its_exports(demi):
     native = "export", 1, "--to", "native", "-o", "native"
     assert KEY not in read_all_outputs(demi, search, EXPORTS[0], native)
     assert (demi.folder / "native" / "plan.json").exists() and demi("replay", 1).code == 1
+
+
+LOGGER = """
+import demi
+
+{name} = "{value}"
+
+class Logger(demi.Node):
+    def on_message(self, ctx, sender, msg):
+        ctx.log("using " + {name})
+        if sender == "ext":
+            ctx.send("n2", ("login-" + {name}, 1))
+
+target = demi.actors("logger", {{"n1": Logger, "n2": Logger}})
+
+@target.input("n1")
+def poke():
+    return "poke"
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("name", "is_secret"), [("PASSWORD", True), ("NAME", False)])
+def test_a_summary_has_no_secret_among_its_log_lines_and_labels(demi, name, is_secret):
+    demi.write("logger.py", LOGGER.format(name=name, value=KEY))
+    done = demi("--json", "fuzz", "logger.py", "--seed", 1, "-n", 5, "-j", 1)
+    shown = "***" if is_secret else KEY
+    activity = done.last("summary")["activity"]
+    assert [*activity["logged"]] == [f"using {shown}"]
+    assert f"message login-{shown}" in activity["happened"]
+    assert (KEY in done.text) != is_secret
