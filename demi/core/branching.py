@@ -9,6 +9,8 @@ from demi.core.world import World, supports
 
 AFTER_BOOT = -1
 """As `SharedStart.inputs`: only the start of the programs is shared, and no event."""
+ALL_INPUTS = 1_000_000
+"""As `SharedStart.inputs`: more than any run has, so that no input ends the start."""
 
 
 class SharedStart(NamedTuple):
@@ -42,6 +44,9 @@ class SupportsBranching(Protocol):
 
     def mark_branch_point(self) -> None:
         """Announce that many runs will continue from the current state, so that it gets a checkpoint."""
+
+    def end_shared_start(self, steps: int) -> None:
+        """Switch to the run's own seed after the `steps` that it has taken, and enter that in the rule."""
 
     def take_over(self) -> None:
         """Checkpoint the current state and make sure that the live processes are in it, so that a
@@ -97,6 +102,12 @@ def mark_branch_point(world: World) -> None:
     """Ask for a checkpoint of the current state, if the world takes any."""
     if supports(world, SupportsBranching):
         world.mark_branch_point()
+
+
+def end_shared_start(world: World, steps: int) -> None:
+    """End a shared start whose length was not known when the run began."""
+    if supports(world, SupportsBranching):
+        world.end_shared_start(steps)
 
 
 def expect_repeats(world: World, seed: int) -> None:

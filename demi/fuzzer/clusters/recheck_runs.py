@@ -7,11 +7,12 @@ from dataclasses import replace
 from itertools import count
 from typing import NamedTuple
 
-from demi.core.branching import AFTER_BOOT, SharedStart, expect_repeats, share_start
-from demi.core.clusters.client_lines import GENERATED
+from demi.core.branching import AFTER_BOOT, ALL_INPUTS, SharedStart, expect_repeats, share_start
+from demi.core.clusters.client_lines import GENERATED, OK, is_for_fills
+from demi.core.clusters.operations import parse_events
 from demi.core.clusters.triggers import After
 from demi.core.errors import DemiError
-from demi.core.events import External, number
+from demi.core.events import number
 from demi.core.exercise import Exercise
 from demi.core.invariant import Violation
 from demi.core.log_lines import classify_line, has_line
@@ -46,6 +47,7 @@ from demi.scheduler.clusters.ending import list_client_lines
 from demi.scheduler.clusters.executor import FixedInstructions, recovery_patience
 from demi.scheduler.clusters.instructions import (
     Branch,
+    EndSharedStart,
     FollowItems,
     FollowSteps,
     Inject,
@@ -177,7 +179,7 @@ def record_run_again(subject: Subject, planned: RecheckRun) -> Trace:
         if isinstance(planned, SearchRun):
             return record_run(own, _plan_search(own, planned), 0, confirms=False, locate=False)
         recording = Recording(own, locate=False)
-        session, _, outcome = _run_variation(own, planned, _edit_steps(planned), recording)
+        session, _, outcome = _run_variation(own, planned, _edit_steps(own, planned), recording)
         return recording.trace(outcome, session.seed, EPISODES)
 
 
@@ -193,9 +195,21 @@ def _plan_search(subject: Subject, run: SearchRun) -> FuzzPlan:
     return replace(plan, tactics=(*plan.tactics, f"-{TRIAL}"))
 
 
-def _edit_steps(variation: Variation) -> StepList:
+def _number_start(subject: Subject, variation: Variation) -> int:
+    """Return from 1 which start of a workload a variation shares with others, or 0 if it shares none."""
+    if not variation.number or subject.target.profile(subject.config).steady_clients is None:
+        return 0
+    return (
+        1
+        + (variation.source.seed % VARIATIONS_PER_START + variation.number) // VARIATIONS_PER_START
+    )
+
+
+def _edit_steps(subject: Subject, variation: Variation) -> StepList:
     source = variation.source
-    steps = vary(source.steps, variation.number, source.first_roles)
+    steps = vary(
+        source.steps, variation.number, source.first_roles, _number_start(subject, variation)
+    )
     if variation.is_patient:
         steps = with_patient_fault(steps)
     # The minimizer reads first, to learn whether further writes cause a loss. Here any loss is a failure.
@@ -207,17 +221,11 @@ def _run_variation(
 ) -> tuple[Session, FixedInstructions, Outcome]:
     source = variation.source
     profile = subject.target.profile(subject.config)
-    start = _choose_start(profile, source) if variation.number else None
-    share_start(subject.world, start if variation.number else source.start)
     checks = with_short_waits(subject.invariants, variation.short_waits or {})
     session = Session(subject.world, checks, source.seed + variation.number)
     patience = recovery_patience(session)
     fixed = number((*profile.prefix, *profile.postfix))
-    instructions = _open_run(subject, profile, start)
-    if not variation.number:  # The runs with other kinds of faults all begin like this one.
-        expect_repeats(subject.world, session.seed)
-        instructions.append(Branch())
-    instructions += Branch(is_last=True), Until(After(steps.start.seconds - ROUNDING_SECONDS))
+    instructions = _open_variation(subject, variation, steps)
     instructions.append(FollowSteps(steps))
     if variation.is_patient:
         if not steps.has_steady_clients:  # Damage that was put off may need their work.
@@ -240,13 +248,23 @@ def _run_variation(
     return session, strategy, conclude_run(subject, strategy, outcome, observer)
 
 
-def _choose_start(profile: Profile, source: FailingRun) -> SharedStart | None:
-    """Return what a variation has in common with the next ones."""
-    if profile.steady_clients is not None:  # No fault comes before its servers are ready.
-        inputs = sum(isinstance(item, External) for item in profile.prefix)
-        return SharedStart(VARIATIONS_PER_START, inputs)
+def _open_variation(subject: Subject, variation: Variation, steps: StepList) -> list[Instruction]:
+    """Set the rule for the start of a variation, and return its instructions up to its list."""
+    source = variation.source
+    profile = subject.target.profile(subject.config)
+    until_list = Until(After(steps.start.seconds - ROUNDING_SECONDS))
+    if _number_start(subject, variation):  # No fault comes before the list, however late that is.
+        share_start(subject.world, SharedStart(VARIATIONS_PER_START, ALL_INPUTS))
+        shared = [*_open_run(subject, profile, None), until_list, Branch()]
+        return shared if steps.shared_steps else [*shared, EndSharedStart()]
+    if not variation.number:  # The runs with other kinds of faults all begin like this one.
+        share_start(subject.world, source.start)
+        expect_repeats(subject.world, source.seed)
+        return [*_open_run(subject, profile, None), until_list, Branch(), Branch(is_last=True)]
     # Without any input, nothing would end the shared start.
-    return _narrow_start(source.start) if source.steps.injections else None
+    start = _narrow_start(source.start) if source.steps.injections else None
+    share_start(subject.world, start)
+    return [*_open_run(subject, profile, start), Branch(is_last=True), until_list]
 
 
 def _narrow_start(of_search: SharedStart | None) -> SharedStart | None:
@@ -276,7 +294,7 @@ def _count_held_seconds(steps: StepList) -> float:
 def _check_variation(
     subject: Subject, variation: Variation, observer: Observer | None
 ) -> RunResult:
-    steps = _edit_steps(variation)
+    steps = _edit_steps(subject, variation)
     session, strategy, outcome = _run_variation(subject, variation, steps, observer)
     profile = subject.target.profile(subject.config)
     missed = tuple(strategy.executor.steps_taken.missed)
@@ -319,6 +337,10 @@ def _find_flaw(
             return f"{name_event(event)} of {', '.join(event.nodes)} was impossible"
     for event in taken.missed_leader:
         return f"{name_event(event)} was meant for the leader, but none was recognized"
+    has_fill = any(step.writes for step in steps.injections)
+    calls = parse_events(list_client_lines(session)) if has_fill else ()
+    if has_fill and not any(call.status == OK and is_for_fills(call.client) for call in calls):
+        return "none of its bulk writes succeeded"
     for name, reason in session.stopped_checks():
         return f"the check {name} gave up: {reason}"
     return find_failed_call(session, {*source.successes, *list_actions(steps)} - {"setup"})

@@ -155,6 +155,7 @@ class StepList:
         draws: The number that selects the programs' random numbers from the start on, or 0 for the seed's.
         hits_leader_first: Whether its first fault goes to the leader, whichever server it has hit originally.
         has_steady_clients: Whether any steady clients go on working, in the place of listed operations.
+        shared_steps: So many of the first steps belong to the start that some variations share.
     """
 
     start: Step
@@ -168,6 +169,7 @@ class StepList:
     draws: int = 0
     hits_leader_first: bool = False
     has_steady_clients: bool = False
+    shared_steps: int = field(default=0, repr=False)
 
     @property
     def operations(self) -> list[OperationStep]:

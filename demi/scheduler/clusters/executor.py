@@ -8,7 +8,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import replace
 from itertools import chain
 
-from demi.core.branching import leave_shared_path, mark_branch_point
+from demi.core.branching import end_shared_start, leave_shared_path, mark_branch_point
 from demi.core.clusters.checks import limit_of
 from demi.core.clusters.client_lines import RENEW, RENEWAL_END
 from demi.core.clusters.triggers import After
@@ -25,6 +25,7 @@ from demi.faults.clusters.upgrades import UpgradeOrder
 from demi.scheduler.clusters import wait_cost
 from demi.scheduler.clusters.instructions import (
     Branch,
+    EndSharedStart,
     FollowItems,
     FollowSteps,
     Inject,
@@ -276,6 +277,9 @@ class ClusterExecutor:
                 yield from self._follow_steps(instruction)
             case Branch(is_last):
                 self._branch(is_last)
+            case EndSharedStart():
+                end_shared_start(self._world, self.session.steps)
+                leave_shared_path(self._world)
         return True
 
     def _next_in_order(self) -> Event | None:

@@ -105,8 +105,22 @@ class Branch:
     """No run will repeat what follows."""
 
 
+@dataclass(frozen=True, slots=True)
+class EndSharedStart:
+    """Let the programs draw from the run's own seed from here on."""
+
+
 Instruction = (
-    Inject | Until | Proceed | TakeSteps | Recover | Renew | FollowItems | FollowSteps | Branch
+    Inject
+    | Until
+    | Proceed
+    | TakeSteps
+    | Recover
+    | Renew
+    | FollowItems
+    | FollowSteps
+    | Branch
+    | EndSharedStart
 )
 type Instructions[Result] = Generator[Instruction, bool, Result]
 """A generator that reacts to its run. It is sent whether each instruction has succeeded."""

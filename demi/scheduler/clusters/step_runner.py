@@ -45,6 +45,7 @@ from demi.scheduler.clusters.given_calls import RESPONSE_SECONDS, GivenCall, Giv
 from demi.scheduler.clusters.instructions import (
     MESSAGE_PATIENCE_SECONDS,
     Branch,
+    EndSharedStart,
     FollowSteps,
     Inject,
     Instructions,
@@ -169,6 +170,8 @@ class StepRunner:
             else:
                 del self.taken.positions[index]
             self._events.clear()
+            if index + 1 == steps.shared_steps:
+                yield EndSharedStart()
         yield from self._reach(steps.end)
         yield from self._proceed(RESPONSE_SECONDS, lambda: all(map(self._has_ended, self._calls)))
         self._note_delays()

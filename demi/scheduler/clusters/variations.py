@@ -15,7 +15,7 @@ from itertools import pairwise
 from demi.core.clusters.triggers import AtEvent, AtStep, Trigger
 from demi.core.events import External
 from demi.faults import kinds
-from demi.faults.arguments import is_assumed
+from demi.faults.arguments import arguments_of, is_assumed
 from demi.faults.clusters.roles import Roles
 from demi.faults.recognize import is_fault, is_repair, kind_of, needs_message
 from demi.history.clusters.steps import (
@@ -50,16 +50,61 @@ TOGETHER_SECONDS = 0.001
 MARKED_SECONDS = 5.0
 PATIENT_SECONDS = 120.0
 """A line can mark the moment of a fault that follows within so long, and is awaited for so long. Guesses."""
+LEAST_SHARED_WRITES = 200
+SHARED_SHARE = 0.9
+"""A fill of so many writes costs about as much as the rest of a variation, so several share most of it. Each
+makes the last writes by itself, and so meets the compaction with a timing of its own."""
 
 
-def vary(steps: StepList, number: int, first_roles: Roles) -> StepList:
-    """Return a variation. Number 0 keeps the recorded times. `first_roles` are those at the start."""
-    if steps.has_steady_clients:
-        varied = _vary_beside_clients(steps, number)
-    else:
-        varied = _vary_operations(steps, number, first_roles)
+def vary(steps: StepList, number: int, first_roles: Roles, start_number: int = 0) -> StepList:
+    """Return a variation. Number 0 keeps the recorded times. `first_roles` are those at the start.
+
+    The variations with the same `start_number`, unless that is 0, are alike up to late in a long fill.
+    """
+    varied = _vary_timing(steps, number, first_roles)
+    if start_number and (fill := _find_long_fill(steps)):
+        common = _vary_timing(steps, start_number, first_roles)
+        varied = _join_in_fill(common, varied, fill.position, choose_offset(number))
     turn, rest = divmod(number, LONG_HOLD_INTERVAL)
     return with_long_hold(varied, turn - 1) if turn and not rest else varied
+
+
+def _vary_timing(steps: StepList, number: int, first_roles: Roles) -> StepList:
+    if steps.has_steady_clients:
+        return _vary_beside_clients(steps, number)
+    return _vary_operations(steps, number, first_roles)
+
+
+def _find_long_fill(steps: StepList) -> InjectionStep | None:
+    if steps.follows_steps:  # The elections of a chain need luck, so each variation has its own.
+        return None
+    fills = (step for step in steps.injections if step.writes >= LEAST_SHARED_WRITES)
+    return max(fills, key=lambda fill: fill.writes, default=None)
+
+
+def _join_in_fill(first: StepList, second: StepList, position: int, pause: float) -> StepList:
+    """Return one list up to late in the fill at a position, and after a pause the rest of another."""
+
+    def find_fill(steps: StepList) -> tuple[int, InjectionStep]:
+        (fill,) = (step for step in steps.injections if step.position == position)
+        return steps.steps.index(fill), fill
+
+    index, fill = find_fill(first)
+    later_index, later_fill = find_fill(second)
+    second = second.shifted(0, fill.seconds + pause - later_fill.seconds)
+    arguments = arguments_of(fill.external)
+    shared = int(SHARED_SHARE * fill.writes)
+    # A compaction ends the rest as it has ended the whole, wherever an edit has put its threshold.
+    left = arguments["writes"] - (0 if fill.is_stopped else shared)
+    bulk = replace(fill.external, args={**arguments, "writes": shared}, drawn=None)
+    rest = replace(bulk, args={**arguments, "writes": left}, cue=None)
+    steps = (
+        *first.steps[:index],
+        replace(fill, external=bulk, writes=shared, lasted=0.0),
+        replace(fill, external=rest, writes=fill.writes - shared, seconds=fill.seconds + pause),
+        *second.steps[later_index + 1 :],
+    )
+    return replace(first, steps=steps, end=second.end, shared_steps=index + 1)
 
 
 def _vary_beside_clients(steps: StepList, number: int) -> StepList:

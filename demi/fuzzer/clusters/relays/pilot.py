@@ -13,7 +13,7 @@ from dataclasses import replace
 from enum import Enum
 from weakref import WeakKeyDictionary
 
-from demi.core.branching import count_system_calls, mark_branch_point
+from demi.core.branching import ALL_INPUTS, count_system_calls, mark_branch_point
 from demi.core.clusters.effects import INSERTS, TRANSACTS
 from demi.core.errors import DemiError
 from demi.core.events import Program
@@ -66,7 +66,6 @@ MAX_WRITTEN_BYTES = 64 << 20
 QUICK_MARGIN = 48
 SLOW_MARGIN = 5
 """The shared part ends so many writes before the compaction. Its last reads may be entries of the log too."""
-_ALL_INPUTS = 1_000_000
 FAILED_WRITES = "then the writes failed"
 FAILED_READS = "then the reads failed or lacked values, perhaps since they return only so many"
 TOO_COSTLY = "more would take too long"
@@ -173,7 +172,7 @@ class Pilot:
         if flight.has_error and (flight.has_crash or not self._do_reads_grow()):
             # The relays repeat this run, and report its failure.
             failing = stretches[: len(done) + 1]
-            return plan._replace(shared=failing, inputs=_ALL_INPUTS, obstacle=ENDS_IN_FAILURE)
+            return plan._replace(shared=failing, inputs=ALL_INPUTS, obstacle=ENDS_IN_FAILURE)
         if flight.has_error or not flight.last.compactors:
             return plan._replace(obstacle=FAILED_READS if flight.has_error else flight.obstacle)
         plan = self._approach_compaction(plan, flight.last)
@@ -219,7 +218,7 @@ class Pilot:
         session = ContinuingSession(
             plain, profile.steady_clients, subject.config, goes_past_all=False, limit=0
         )
-        start = start_of(subject, self._observer).with_shared_inputs(_ALL_INPUTS)
+        start = start_of(subject, self._observer).with_shared_inputs(ALL_INPUTS)
         size = WriteSize(subject.world)
         flight = _Flight(self._course, stretches, known, rehearsal, size)
         opening = follow_prefix(subject.target, profile, start.prefix_items)
