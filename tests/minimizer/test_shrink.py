@@ -110,6 +110,19 @@ def test_a_tiny_fill_is_replaced_by_as_many_writes_to_its_server(writes, values)
     )
 
 
+def test_a_fill_that_only_lets_time_pass_becomes_a_wait():
+    fill = External(Kind.INJECT, ("client",), FILL, {"writes": 30, "pause": 1.0}, group="fill")
+    whole = make_list([fill, *make_pauses(1)]).shifted(3, 30)
+    whole = replace(whole, steps=(replace(whole.steps[0], writes=30, lasted=30.0), whole.steps[1]))
+
+    def fails(run):
+        quickened = [fill for fill in list_fills(run.steps) if not fill.external.args["pause"]]
+        return "pause 0" in list_groups(run) and run.steps[-1].seconds >= 30 and not quickened
+
+    best, _ = shrink(whole, fails)
+    assert list_groups(best) == ["pause 0"]
+
+
 def test_a_fill_shrinks_to_the_writes_that_the_failure_needs():
     fill = External(Kind.INJECT, ("client",), FILL, {"writes": 1000, "pause": 0.0}, group="fill")
     whole = make_list([fill, *make_pauses(3)])

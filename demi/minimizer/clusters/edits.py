@@ -139,10 +139,15 @@ def _list_narrowings(run: StepList) -> Edits:
 
 
 def _list_smaller_fills(run: StepList) -> Edits:
-    """Put one quick fill in the place of those that follow each other, with as many writes or fewer."""
+    """Put one quick fill in the place of those that follow each other, with as many writes or fewer.
+
+    A failure may need only the time that they take, as until the kernel has written the first files back.
+    """
     fills = list_fills(run.steps)
     for group in dict.fromkeys(fill.group for fill in fills):
         own = [fill for fill in fills if fill.group == group]
+        if sum(fill.lasted for fill in own) > LONG_WAIT_SECONDS:
+            yield Edit(("time of fill", group), run.without([group]))
         writes = sum(map(count_writes, own))
         # One that is stopped at a compaction has no write to spare, if that compaction is needed at all.
         is_stopped = own[-1].is_stopped
