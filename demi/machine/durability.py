@@ -29,6 +29,9 @@ Draw = Callable[[int], int]
 """Returns a random number below its argument."""
 
 
+Attributes = tuple[tuple[str, bytes], ...]
+
+
 class Content(NamedTuple):
     """A saved copy of a sparse file.
 
@@ -40,7 +43,7 @@ class Content(NamedTuple):
     size: int
     parts: tuple[tuple[int, bytes], ...]
     mode: int = 0o644
-    attributes: tuple[tuple[str, bytes], ...] = ()
+    attributes: Attributes = ()
 
     def read(self, start: int, end: int) -> bytearray:
         """Return a range of its bytes, with zeros for holes and for what lies beyond its size."""

@@ -353,3 +353,36 @@ def test_repeating_another_run_keeps_only_the_checkpoint_of_the_start() -> None:
         assert 0 < len(world._kept) < before
         run(world, ["write"], ["show"], 2)
         assert world.cold_starts == 1
+
+
+ATTRIBUTES = """
+import os, sys
+os.mkdir("folder")
+for name in "file", "replaced", "read-only":
+    open(name, "w").close()
+places = [".", "folder", "file", "replaced", "read-only", os.open(".", os.O_TMPFILE | os.O_RDWR)]
+for place in places:
+    os.setxattr(place, "user.kept", b"old")
+os.chmod("read-only", 0o444)
+for line in sys.stdin:
+    if line == "write\\n":
+        os.chmod("read-only", 0o644)
+        for place in places:
+            os.setxattr(place, "user.kept", b"new")
+            os.setxattr(place, "user.added", b"new")
+        os.chmod("read-only", 0o444)
+        os.remove("replaced")
+        open("replaced", "w").close()
+    print([{name: os.getxattr(one, name) for name in sorted(os.listxattr(one))} for one in places])
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("only_required_checkpoints")
+def test_a_branch_has_the_extended_attributes_of_its_checkpoint() -> None:
+    branches = ["write"], ["show"]
+    with closing(world_of("-c", ATTRIBUTES)) as world:
+        expected = [run_cold(world, ["show"], rest) for rest in branches]
+        assert "user.added" in expected[0][-1][0][0]
+        assert [run(world, ["show"], rest) for rest in branches] == expected
+        assert world.restores == len(branches)

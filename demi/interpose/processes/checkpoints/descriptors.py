@@ -15,11 +15,18 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
 from demi.interpose.processes.checkpoints.errors import CheckpointError
-from demi.interpose.processes.checkpoints.files import Blocks, read_blocks, write_blocks
+from demi.interpose.processes.checkpoints.files import (
+    Blocks,
+    read_blocks,
+    restore_attributes,
+    write_blocks,
+)
 from demi.interpose.processes.checkpoints.injection import Injector
 from demi.interpose.processes.kernel.open_files import LOCK_FAMILIES, Lock, read_state
 from demi.interpose.processes.kernel.process import Process
 from demi.linux.constants import O_PATH
+from demi.machine.durability import Attributes
+from demi.machine.synced import read_attributes
 
 DELETED = " (deleted)"
 """How the kernel ends the path of a file that has no name any more."""
@@ -45,6 +52,8 @@ class OpenFile:
     """A lower descriptor of this process with the same open file description."""
     content: Blocks | None = None
     """That of a file without a name, which no folder's snapshot contains."""
+    attributes: Attributes = ()
+    """The extended attributes of such a file."""
 
 
 def inspect_open_files(process: Process, own_paths: tuple[str, ...]) -> list[OpenFile]:
@@ -68,6 +77,7 @@ def inspect_open_files(process: Process, own_paths: tuple[str, ...]) -> list[Ope
         files.append(OpenFile(number, path, status, position, flags, locks, is_in_run))
         if path.endswith(DELETED) and stat.S_ISREG(status.st_mode):
             files[-1].content = read_blocks(link)
+            files[-1].attributes = read_attributes(link)
     return files
 
 
@@ -112,7 +122,9 @@ def restore_open_files(thread: Injector, files: Iterable[OpenFile]) -> None:
     pid = thread.tracee.tid
     for file in files:
         if file.content is not None:
-            write_blocks(f"/proc/{pid}/fd/{file.number}", file.status.st_size, file.content)
+            link = f"/proc/{pid}/fd/{file.number}"
+            write_blocks(link, file.status.st_size, file.content)
+            restore_attributes(link, file.attributes)
         if file.duplicate_of is not None:
             thread.call("dup3", file.duplicate_of, file.number, file.flags & os.O_CLOEXEC)
         elif file.path.startswith("/proc/self/"):

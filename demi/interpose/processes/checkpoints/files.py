@@ -11,13 +11,14 @@ import stat
 import time
 from collections.abc import Collection, Iterator
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
 from demi.confinement.scratch import remove_tree
 from demi.interpose.processes.checkpoints.errors import CheckpointError
 from demi.interpose.processes.kernel.file_identity import FileKey, key_of_path
-from demi.machine.synced import SEEK_DATA, SEEK_HOLE
+from demi.machine.durability import Attributes
+from demi.machine.synced import SEEK_DATA, SEEK_HOLE, read_attributes, write_attributes
 
 _BLOCK_BYTES = 1 << 16
 _ZEROS = bytes(_BLOCK_BYTES)
@@ -89,6 +90,7 @@ class _SavedFile:
     """The inode and change time that `key` had when it was last known to equal this state."""
     blocks: Blocks = field(default_factory=dict)
     link_target: str = ""
+    attributes: Attributes = ()
 
 
 class FolderSnapshot:
@@ -117,9 +119,7 @@ class FolderSnapshot:
         for name, status in self._walk(""):
             known = earlier._files.get(name) if earlier is not None else None
             if known is not None and not self._may_differ(known, status):
-                saved = _SavedFile(
-                    status, known.key, known.key, known.stamp, known.blocks, known.link_target
-                )
+                saved = replace(known, status=status, original_key=known.key)
             else:
                 key = key_of_path(folder.path + name)
                 saved = by_key.get(key) or self._read(name, status, key)
@@ -150,6 +150,8 @@ class FolderSnapshot:
             self.size += sum(map(len, saved.blocks.values()))
         elif stat.S_ISLNK(status.st_mode):
             saved.link_target = os.readlink(path)
+        if _may_have_attributes(status):
+            saved.attributes = read_attributes(path)
         return saved
 
     def _may_differ(self, saved: _SavedFile, status: os.stat_result) -> bool:
@@ -217,6 +219,19 @@ def _stamp_of(status: os.stat_result) -> tuple[int, int]:
     return status.st_ino, status.st_ctime_ns
 
 
+def _may_have_attributes(status: os.stat_result) -> bool:
+    return stat.S_ISREG(status.st_mode) or stat.S_ISDIR(status.st_mode)
+
+
+def restore_attributes(path: str, attributes: Attributes) -> None:
+    """Give a file or folder its saved extended attributes, even if it is read-only."""
+    if read_attributes(path) != attributes:
+        mode = stat.S_IMODE(os.stat(path).st_mode)
+        os.chmod(path, mode | stat.S_IRUSR | stat.S_IWUSR)
+        write_attributes(path, attributes)
+        os.chmod(path, mode)
+
+
 def _create(path: str, saved: _SavedFile) -> None:
     """Recreate a saved file, folder, link or socket at `path`, without its content, and record its new
     identity in `saved.key`.
@@ -235,8 +250,10 @@ def _create(path: str, saved: _SavedFile) -> None:
 
 
 def _restore_metadata(path: str, saved: _SavedFile) -> None:
-    """Give a file its saved owner, permissions and times, and remember its new change stamp."""
+    """Give a file its saved attributes, owner, permissions and times, and note its new change stamp."""
     wanted = saved.status
+    if _may_have_attributes(wanted):
+        restore_attributes(path, saved.attributes)
     status = os.lstat(path)
     if (status.st_uid, status.st_gid) != (wanted.st_uid, wanted.st_gid):
         os.lchown(path, wanted.st_uid, wanted.st_gid)
