@@ -89,6 +89,17 @@ def test_only_unsynced_data_brings_an_assumed_power_loss(store, monkeypatch, mis
 
 @pytest.mark.slow
 @pytest.mark.needs("ptrace", "go")
+def test_a_chain_finds_a_read_that_joins_the_round_of_an_earlier_one(store):
+    source = store.folder / "store.go"
+    joins = "if len(n.reads) == 0 { n.round++ }"
+    source.write_text(source.read_text().replace("n.round++", joins))
+    build(store.folder)
+    assert store.fuzz("-n 1 --no-minimize", "target.py:checked") == 1
+    assert store.last("violation")["fingerprint"].endswith("stale read")
+
+
+@pytest.mark.slow
+@pytest.mark.needs("ptrace", "go")
 def test_servers_that_back_off_after_each_election_get_their_time(store):
     source, usual = store.folder / "raft.go", "3*n.heartbeat + n.host.Random(3*n.heartbeat)"
     longer = f"({usual}) << least(n.term/2, 4)"
