@@ -41,6 +41,8 @@ PAIR_SEPARATOR = "` and `"
 IN_ONE_STEP = "changes of files in one step: "
 IN_TWO_STEPS = "changes of files in two steps: "
 """These begin the lines of a point with `AtDiskCall.only_lists`. A pair follows."""
+ENDS_DRAFT = "a temporary file gets its name: "
+"""This begins a line with a pair that is not risky, but at which a kill leaves a whole temporary file."""
 COULD_FAIL = "a call could fail with "
 """This begins the further lines of such a point. An error and the pattern of a write or a sync follow."""
 AFTER_ERROR_SECONDS = 3.0

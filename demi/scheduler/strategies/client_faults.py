@@ -15,11 +15,10 @@ from demi.core.world import Step, World, due_of, now_of
 from demi.faults import kinds
 from demi.interpose.network.model import is_continuation
 from demi.machine.lanes import LANE_BITS
-from demi.machine.tcp import ACCEPTED, CONNECT, FIN, REFUSED, RESET, ROOM
+from demi.machine.tcp import ACCEPTED, WITHOUT_DATA
 from demi.scheduler.strategies.base import Strategy
 from demi.scheduler.strategies.wrappers import Wrapper
 
-_WITHOUT_DATA = CONNECT, ACCEPTED, REFUSED, FIN, RESET, ROOM
 _UNDECODED = "chunk", "line"
 _FIRST_WORD = re.compile(rb"[A-Za-z]{3,16}\b")
 _NUMBERS = re.compile(r"\d+")
@@ -169,13 +168,13 @@ class FaultFollower(Wrapper):
         if kind != Kind.DELIVER:
             return []
         label = self._world.label(event)
-        if peer in self._clients and node in self._servers and label not in _WITHOUT_DATA:
+        if peer in self._clients and node in self._servers and label not in WITHOUT_DATA:
             request = self._requests[peer, node, lane + 1] = self._name_request(event, label)
             self._latest[peer, node] = Phase.WAITING, request
         elif node in self._clients and peer in self._servers:
             if label == ACCEPTED:
                 return [(Exchange(names[node], names[peer], Phase.CONNECTING, ""), lane)]
-            if label not in _WITHOUT_DATA:
+            if label not in WITHOUT_DATA:
                 request = self._requests.get((node, peer, lane), "")
                 self._latest[node, peer] = Phase.IDLE, request
                 return [(Exchange(names[node], names[peer], Phase.RESPONSE, request), lane)]

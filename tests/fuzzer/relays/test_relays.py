@@ -252,6 +252,25 @@ def test_a_removed_value_must_not_return(store, workload):
     assert "removals" in project.list_rows("held")
 
 
+def test_a_value_is_removed_that_a_killed_server_has_in_a_temporary_file(store):
+    project = store("draft_merged", f"{REGISTERS}, remove=ops.delete")
+    assert project.relay(options="--no-minimize") == {"removals", "compaction"}
+    project.plant("")
+    assert not project.relay()
+    assert "removals" in project.list_rows("held")
+
+
+def test_a_transfer_is_cut_between_two_of_its_messages(store):
+    project = store("halves=one_suffices")
+    assert project.relay(options="--no-minimize") == {"durability", "compaction"}
+    project.plant("halves")
+    assert not project.relay()
+
+
+def test_several_writes_wait_behind_one_sync(store):
+    assert store("shared_request every=0").relay(options="--no-minimize") == {"durability"}
+
+
 def test_an_orderly_stop_follows_a_write_at_once(store):
     assert store("stop_skips every=0").relay(options="--no-minimize") == {"durability"}
 

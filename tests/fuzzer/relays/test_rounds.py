@@ -36,7 +36,7 @@ def test_a_catch_up_has_the_pairs_of_a_start_but_not_those_of_an_election():
 )
 def test_some_relays_in_a_row_make_every_required_test(writes, can_hand_on, relays):
     plan = FillPlan(rest=(Stretch(50),), writes=writes, compactor="n1", pairs=PAIRS)
-    required = list_required_tests(PAIRS, has_returning=True)
+    required = list_required_tests(plan, has_returning=True)
     assert len(required) == 2 * len(PAIRS.compacting) + len(PAIRS.catching_up) + 2
     for first in range(20):
         made = {

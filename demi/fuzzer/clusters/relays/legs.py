@@ -30,6 +30,7 @@ from demi.fuzzer.clusters.cluster_run import ClusterRun
 from demi.fuzzer.clusters.failover import NO_LEADER, ProbeResult
 from demi.fuzzer.clusters.relays.caller import Caller
 from demi.history.workloads.own_load import SECONDS_PER_MISSED_WRITE
+from demi.machine.tcp import WITHOUT_DATA
 from demi.scheduler.clusters.instructions import Inject, Instructions, Proceed, Renew
 
 QUIET_SECONDS = 3600.0
@@ -45,6 +46,12 @@ ANSWER_SECONDS = 0.2
 """A write that is under way gets so long to reach the disks, and to be acknowledged if it can be."""
 REREAD_PAUSES = 0.5, 1.5, 4.0
 """A server that lacks data is read again after each of these, since it may be catching up."""
+MAX_TRANSFER_CUTS = 3
+"""Messages that are no transfer may also come several at a time, so one cut could miss it. It is a guess."""
+TRANSFER_FAILOVERS = 3
+"""A transfer is awaited for so many failover times, since an election and a retry may come first."""
+QUEUED_WRITES = 3
+"""The first of them waits for the disk, and the others wait together behind it."""
 
 
 class Course(NamedTuple):
@@ -75,6 +82,7 @@ class Legs:
         missed_writes: How many writes those that are away would have to fetch one by one.
         loses_power: Whether the restart of a carrier follows a power loss, if that can take anything.
         stops_orderly: Whether it follows an orderly stop instead.
+        cuts_transfers: Whether the return of a server is disturbed by broken connections.
         has_removed: Whether a request to remove values has succeeded.
     """
 
@@ -91,6 +99,8 @@ class Legs:
         self.missed_writes = 0
         self.loses_power = False
         self.stops_orderly = False
+        self.cuts_transfers = False
+        self.can_remove = self._clients.can_remove
         self.has_removed = False
         self._faults = ChainFaults(run, course.declared, loses_power=False)
         self._is_cut_off = False
@@ -101,6 +111,10 @@ class Legs:
 
     def choose_carrier(self, server: str) -> None:
         self.present.sort(key=lambda one: one != server)
+
+    def let_carrier_leave(self) -> None:
+        """Let a companion carry instead, so that the carrier is among those that go away next."""
+        self.present.append(self.present.pop(0))
 
     def can_restart(self, server: str) -> bool:
         return self.course.declared.find(kinds.CRASH, server) is not None
@@ -226,8 +240,27 @@ class Legs:
 
     def remove_values(self) -> Instructions[None]:
         """Remove an old value and a new one, if the workload can."""
-        if self._clients.can_remove and not self.has_failed():
+        if self.can_remove and not self.has_failed():
             self.has_removed |= yield from self.caller.ask(self.caller.server, REMOVE)
+
+    def queue_writes(self) -> Instructions[None]:
+        """Let several writes arrive while a sync is under way, and then read all data.
+
+        A sync usually ends within its step, so no two requests would ever wait inside a server together.
+        """
+        run = self.run
+        slow = [one for one in self.present if self.course.declared.find(kinds.SLOW_DISK, one)]
+        if not slow or run.has_assumed_fault():  # A failure would then be only possible.
+            return
+        disks = ChainFaults(run, self.course.declared, loses_power=False)
+        yield from disks.begin([kinds.SLOW_DISK.at(server) for server in slow])
+        for _ in range(QUEUED_WRITES):
+            yield from self.caller.request(self.caller.server, WRITE)
+        yield from run.work(ANSWER_SECONDS)
+        yield from disks.repair()
+        yield from run.work(ANSWER_SECONDS)
+        if not self.has_failed():
+            yield from self.check()
 
     def check(self) -> Instructions[list[str]]:
         """Read all data on each server that takes reads. Return those, or none if data stays missing."""
@@ -278,13 +311,42 @@ class Legs:
         yield from earlier.repair()
         self.choose_carrier(returning[0])
         self.caller.server = carrier
-        yield from self.run.work(self.course.failover_seconds)
+        yield from self._settle(returning)
+
+    def _settle(self, returning: Sequence[str]) -> Instructions[None]:
+        """Give the servers time for an election, and cut the transfers to the first that has returned."""
+        run = self.run
+        seconds = self.course.failover_seconds
+        end = run.now() + TRANSFER_FAILOVERS * seconds
+        for _ in range(MAX_TRANSFER_CUTS if self.cuts_transfers and returning else 0):
+            yield from run.work(
+                end - run.now(), lambda: bool(self._find_transfer_cut(returning[0]))
+            )
+            if self.has_failed() or not (cut := self._find_transfer_cut(returning[0])):
+                break
+            link = ChainFaults(run, self.course.declared, loses_power=False)
+            yield from link.begin(cut)
+            yield from link.repair()
+        yield from run.work(seconds)
+
+    def _find_transfer_cut(self, receiver: str) -> list[External]:
+        """Return the fault that resets a link, if the last step has delivered data on it and more follows."""
+        message = self.run.executor.last_message
+        if message is None or message.receiver != receiver or message.sender not in self.present:
+            return []
+        world = self.run.world
+        link = self.run.executor.last_step.event[:3]
+        following = (world.label(event) for event in world.enabled() if event[:3] == link)
+        if message.label in WITHOUT_DATA or {*following} <= WITHOUT_DATA:
+            return []
+        return self.course.declared.list_cuts([(message.sender, receiver)]).get(Isolation.RESET, [])
 
     def _restart_one(self, faults: ChainFaults, server: str) -> Instructions[None]:
         return faults.stop_orderly(server) if self.stops_orderly else faults.restart(server)
 
     def restart(self, servers: Sequence[str]) -> Instructions[None]:
         """Let those that are away return, and then restart some servers together."""
+        returning = self.away
         yield from self.gather()
         faults = ChainFaults(self.run, self.course.declared, loses_power=self.loses_power)
         if len(servers) == 1:
@@ -294,4 +356,4 @@ class Legs:
                 [kinds.CRASH.at(one) for one in servers if self.can_restart(one)]
             )
             yield from faults.repair()
-        yield from self.run.work(self.course.failover_seconds)
+        yield from self._settle(returning)

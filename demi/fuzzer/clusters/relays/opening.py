@@ -49,6 +49,7 @@ class RiskyPairs(NamedTuple):
         catching_up_writes: Those of the server that returns.
         compacting_again: The pairs of the victim's second compaction, which also has an old snapshot to
             remove. There are none if a relay cannot afford a second one.
+        drafting: The pair that ends the first temporary file of the victim's compaction, if it has one.
     """
 
     victim: str = ""
@@ -57,6 +58,7 @@ class RiskyPairs(NamedTuple):
     compacting_again: tuple[Pair, ...] = ()
     compacting_writes: tuple[FailingCall, ...] = ()
     catching_up_writes: tuple[FailingCall, ...] = ()
+    drafting: tuple[Pair, ...] = ()
 
 
 class FillPlan(NamedTuple):

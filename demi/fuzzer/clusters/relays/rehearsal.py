@@ -11,6 +11,7 @@ from collections.abc import Iterator, Sequence
 from demi.faults.clusters.load import WRITE
 from demi.faults.clusters.points import (
     COULD_FAIL,
+    ENDS_DRAFT,
     IN_ONE_STEP,
     IN_TWO_STEPS,
     RISKY_PAIR,
@@ -57,7 +58,8 @@ class Rehearsal:
         counts = Counter(read_calls(run, victim))
         routine = {call.pattern for call, count in counts.items() if count > MAX_STEPS_WITH_PAIR}
         writes = _list_rare_writes([*counts], routine)
-        self.pairs = self.pairs._replace(compacting_writes=writes[:MAX_WRITES])
+        drafting = list_compacting_pairs(_read_drafts(run, victim))[:1]
+        self.pairs = self.pairs._replace(compacting_writes=writes[:MAX_WRITES], drafting=drafting)
         if self._plan.spare_compactions:
             earlier = len(_read_pairs(legs, victim))
             yield from _compact(legs, self._plan.period)
@@ -116,6 +118,11 @@ def _read_pairs(legs: Legs, server: str) -> list[Pair]:
         for beginning in (IN_ONE_STEP, IN_TWO_STEPS)
         if line.startswith(beginning)
     ]
+
+
+def _read_drafts(run: ClusterRun, server: str) -> list[Pair]:
+    lines = (line for line in _read_lines(run, server) if line.startswith(ENDS_DRAFT))
+    return [Pair(line.removeprefix(ENDS_DRAFT), True) for line in lines]
 
 
 def _is_routine(pair: Pair, seen: Sequence[Pair]) -> bool:

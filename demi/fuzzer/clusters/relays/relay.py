@@ -64,7 +64,11 @@ class Relay:
         legs, is_served = yield from open_relay(run, self._course)
         self._legs = legs
         if plan.rest:
-            run.tests_required |= list_required_tests(plan.pairs, has_returning=bool(legs.away))
+            run.tests_required |= list_required_tests(
+                plan,
+                has_returning=bool(legs.away),
+                removes_in_absence=legs.can_hand_on and legs.can_remove,
+            )
         is_filled = False
         if is_served:
             filled = yield from fill(legs, plan.shared)
@@ -76,6 +80,7 @@ class Relay:
             has_passed = yield from self._run_legs()
             if has_passed:
                 run.tests_made |= self._tests
+                yield from legs.queue_writes()
         # A cluster that may stop without a server has then had all the legs that it allows.
         if not legs.has_failed():
             run.tests_made.add(OWN_COPIES)
@@ -88,16 +93,21 @@ class Relay:
         draws = self._run.draws
         victim = self._plan.pairs.victim or self._plan.compactor
         legs.choose_carrier(victim or draws.choice(legs.present))
-        earlier_carrier = legs.carrier
-        planned = plan_legs(self._plan, self._turn, draws, can_hand_on=legs.can_hand_on)
+        earlier_carrier = killed = legs.carrier
+        planned = plan_legs(
+            self._plan, self._turn, draws, can_hand_on=legs.can_hand_on, can_remove=legs.can_remove
+        )
         for leg in add_listed_faults(planned, self._course.declared, self._turn):
             if leg.carrier is Carrier.SAME:
                 legs.choose_carrier(earlier_carrier)
             elif leg.carrier is Carrier.LEADER:
                 legs.choose_carrier(legs.caller.server)
+            elif leg.carrier is Carrier.KILLED:
+                legs.choose_carrier(killed)
             elif leg.has_compaction and not legs.can_hand_on:
                 legs.choose_carrier(victim)
             earlier_carrier = legs.carrier
+            killed = legs.carrier if leg.stays_away else killed
             if not (yield from self._run_leg(leg)):
                 return False
         if legs.can_hand_on:
@@ -127,7 +137,12 @@ class Relay:
             yield from self._set_point(leg.returning_kill, legs.away[0])
         legs.loses_power = leg.end is End.POWER_LOSS
         legs.stops_orderly = leg.end is End.ORDERLY_STOP
-        return (yield from self._end_leg(leg))
+        legs.cuts_transfers = leg.cuts_transfer
+        has_passed = yield from self._end_leg(leg)
+        legs.cuts_transfers = False
+        if has_passed and leg.stays_away:
+            yield from legs.remove_values()
+        return has_passed
 
     def _set_point(self, point: AtDiskCall | None, server: str) -> Instructions[None]:
         """Arrange for a server to be killed at a fault point, if the target lets it crash."""
@@ -139,6 +154,10 @@ class Relay:
         legs = self._legs
         if leg.kill is not None and leg.kill.pair:
             self._note_compaction()  # The kill may have come before the files could show it.
+        if leg.stays_away:
+            yield from legs.await_point()
+            legs.let_carrier_leave()
+            return True
         if not leg.writes_after_kill:
             # The carrier may have confirmed a write just before the kill, and lost it.
             yield Proceed(ANSWER_SECONDS, is_limit=True)

@@ -14,7 +14,7 @@ from collections.abc import Iterator, Sequence
 from enum import Enum, auto
 from typing import NamedTuple
 
-from demi.core.clusters.guarantees import CATCH_UP, COMPACTION, RequiredTest
+from demi.core.clusters.guarantees import CATCH_UP, COMPACTION, REMOVALS, RequiredTest
 from demi.faults import kinds
 from demi.faults.clusters.points import ANY_PAIR, RISKY_PAIR, AtDiskCall
 from demi.fuzzer.clusters.chain_faults import DeclaredFaults
@@ -29,6 +29,9 @@ ROUTINE_STEPS = 2
 """Such a kill first watches so many ordinary writes, so that it can leave out the pairs that they make."""
 UNDISTURBED_COMPACTION = RequiredTest(COMPACTION, "restarted a server after a whole compaction")
 UNDISTURBED_CATCH_UP = RequiredTest(CATCH_UP, "tested the copy of a server that has caught up")
+REMOVAL_BEHIND_DRAFT = RequiredTest(
+    REMOVALS, "removed a value that a killed server still had in a temporary file"
+)
 
 
 class End(Enum):
@@ -51,6 +54,8 @@ class Carrier(Enum):
     """The one that has carried the leg before."""
     LEADER = auto()
     """The one that has served the latest write."""
+    KILLED = auto()
+    """The one that has stayed away after its kill."""
 
 
 class Leg(NamedTuple):
@@ -68,6 +73,8 @@ class Leg(NamedTuple):
         cuts_off: Whether the servers that go away are cut off, and so keep their memory and their open files.
         strands: Whether a leader among those gets writes that it cannot commit.
         splits_request: Whether its last write arrives in two parts.
+        stays_away: Whether the carrier goes away after its kill, so that the others remove values without it.
+        cuts_transfer: Whether the connections break on which a returning server is being sent data.
     """
 
     end: End
@@ -79,13 +86,17 @@ class Leg(NamedTuple):
     cuts_off: bool = False
     strands: bool = False
     splits_request: bool = False
+    stays_away: bool = False
+    cuts_transfer: bool = False
 
     def list_tests(self, *, has_returning: bool) -> Iterator[RequiredTest]:
         """Yield what this leg does for the table of guarantees, once the rest of its relay has passed.
 
         `has_returning` says whether any server is away, and so returns at the end of the leg.
         """
-        if self.kill is not None and self.kill.pair:
+        if self.stays_away:
+            yield REMOVAL_BEHIND_DRAFT
+        elif self.kill is not None and self.kill.pair:
             then = "written more" if self.writes_after_kill else "read its copy"
             yield RequiredTest(
                 COMPACTION, f"killed a server between `{self.kill.pair}`, and {then}"
@@ -114,7 +125,9 @@ UNDISTURBED_ROUND = (
 do so from their files."""
 
 
-def plan_legs(plan: FillPlan, turn: int, draws: Draws, *, can_hand_on: bool) -> list[Leg]:
+def plan_legs(
+    plan: FillPlan, turn: int, draws: Draws, *, can_hand_on: bool, can_remove: bool = False
+) -> list[Leg]:
     """Return the legs of a relay.
 
     It begins with an *opening*, which is the round of its first compaction. If further compactions are cheap
@@ -123,6 +136,7 @@ def plan_legs(plan: FillPlan, turn: int, draws: Draws, *, can_hand_on: bool) -> 
     Args:
         turn: The number of relays with lower seeds, which selects the kills.
         can_hand_on: Whether a majority goes on without any one server.
+        can_remove: Whether the workload removes values.
     """
     if not plan.rest:
         # An ordinary write has few pairs. One between its parts leaves a torn record for later writes.
@@ -132,7 +146,8 @@ def plan_legs(plan: FillPlan, turn: int, draws: Draws, *, can_hand_on: bool) -> 
     openings = [[leg, *AFTER_OPENING] for leg in list_openings(plan.pairs)]
     kills = list_final_kills(plan.pairs)
     spare = plan.spare_compactions
-    others = [[*UNDISTURBED_ROUND], *([leg] for leg in kills)]
+    removals = list_removal_round(plan) if can_hand_on and can_remove else []
+    others = [[*UNDISTURBED_ROUND], *([leg] for leg in kills), *filter(None, [removals])]
     # With few compactions, the relays share out the rounds that one of them would otherwise make.
     if not spare:
         further = _draw_further_leg(plan.pairs, turn // (len(openings) + len(others) + 1), draws)
@@ -141,13 +156,15 @@ def plan_legs(plan: FillPlan, turn: int, draws: Draws, *, can_hand_on: bool) -> 
     opening, *rest = openings[(turn if can_hand_on else turn // 2) % len(openings)]
     if turn % 2 and not can_hand_on:
         # A server is then away only through the first compaction, and must also catch up undisturbed.
-        opening = opening._replace(returning_kill=None)
+        opening = opening._replace(returning_kill=None, cuts_transfer=False)
     if spare == 1:
         return [opening, *rest, *others[turn % len(others)]]
     count = min(MAX_FINAL_KILLS, spare - 1, len(kills))
     last = [kills[(turn * count + index) % len(kills)] for index in range(count)]
     if turn % 2:
         last.append(_draw_further_leg(plan.pairs, turn // 2, draws))
+    else:
+        last += removals
     return [opening, *rest, *UNDISTURBED_ROUND, *last]
 
 
@@ -168,9 +185,15 @@ def add_listed_faults(legs: list[Leg], declared: DeclaredFaults, turn: int) -> l
     return [*legs[:position], *added, *legs[position:]]
 
 
-def list_required_tests(pairs: RiskyPairs, *, has_returning: bool) -> set[RequiredTest]:
-    """Return what the relays of a search test between them, if they reach a compaction."""
-    legs = *list_openings(pairs), *UNDISTURBED_ROUND, *list_final_kills(pairs)
+def list_required_tests(
+    plan: FillPlan, *, has_returning: bool, removes_in_absence: bool = False
+) -> set[RequiredTest]:
+    """Return what the relays of a search test between them, if they reach a compaction.
+
+    `removes_in_absence` says whether values can be removed while any one server is away.
+    """
+    removals = list_removal_round(plan) if removes_in_absence else []
+    legs = *list_openings(plan.pairs), *UNDISTURBED_ROUND, *list_final_kills(plan.pairs), *removals
     return {test for leg in legs for test in leg.list_tests(has_returning=has_returning)}
 
 
@@ -189,6 +212,7 @@ def list_openings(pairs: RiskyPairs) -> list[Leg]:
             returning_kill=_aim(pairs.catching_up, index),
             cuts_off=True,
             strands=True,
+            cuts_transfer=True,
         )
         for index in range(max(1, len(pairs.compacting), len(pairs.catching_up)))
     ]
@@ -200,6 +224,21 @@ def list_final_kills(pairs: RiskyPairs) -> list[Leg]:
     return [
         Leg(End.RESTART, has_compaction=True, kill=_aim(listed, index))
         for index in range(len(listed))
+    ]
+
+
+def list_removal_round(plan: FillPlan) -> list[Leg]:
+    """Return the legs in which values are removed that a killed server still has in a temporary file.
+
+    A server that returned at once would replace that file before any removal. So would one that got the
+    snapshot of the same compaction, which is why the others compact again if the relay can afford that.
+    """
+    if not plan.pairs.drafting:
+        return []
+    return [
+        Leg(End.NOTHING, has_compaction=True, kill=_aim(plan.pairs.drafting, 0), stays_away=True),
+        Leg(End.NOTHING, has_compaction=plan.spare_compactions > 0),
+        Leg(End.RESTART, Carrier.KILLED),
     ]
 
 

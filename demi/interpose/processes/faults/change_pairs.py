@@ -7,6 +7,7 @@ from collections.abc import Callable
 
 from demi.faults.clusters.points import (
     ANY_PAIR,
+    ENDS_DRAFT,
     IN_ONE_STEP,
     IN_TWO_STEPS,
     PAIR_SEPARATOR,
@@ -56,9 +57,11 @@ class ChangePairs:
             return False
         pair = pattern_of(self.describe(call))
         if self._point.only_lists:
-            if self._is_risky(call) and pair not in self._listed_in_step:
+            is_risky = self._is_risky(call)
+            if (is_risky or call.kind == RENAME) and pair not in self._listed_in_step:
                 self._listed_in_step.add(pair)
-                self._log(f"{IN_ONE_STEP if is_in_one_step else IN_TWO_STEPS}{pair}")
+                steps = IN_ONE_STEP if is_in_one_step else IN_TWO_STEPS
+                self._log(f"{steps if is_risky else ENDS_DRAFT}{pair}")
             return False
         if self._point.pair:
             return pair == self._point.pair and (is_in_one_step or not self._point.in_one_step)

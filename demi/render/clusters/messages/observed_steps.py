@@ -13,7 +13,7 @@ from demi.core.clusters.operations import Call, list_scalars
 from demi.core.clusters.triggers import Trigger
 from demi.core.events import Kind, parse_id
 from demi.core.locations import WORKLOAD_CLIENT
-from demi.machine.tcp import ACCEPTED, CONNECT, FIN, REFUSED, RESET, ROOM
+from demi.machine.tcp import CONNECT, WITHOUT_DATA
 from demi.render.clusters.chart.faults import join_words
 from demi.render.clusters.chart.model import Chart
 from demi.render.clusters.log_messages import message_of
@@ -24,7 +24,6 @@ from demi.trace.message_details import CUT_OFF, content_of, list_undelivered
 from demi.trace.model import Entry
 
 MAX_POSSIBLE_REQUESTS = 3
-_WITHOUT_DATA = frozenset({ACCEPTED, CONNECT, FIN, REFUSED, RESET, ROOM})
 _ROUNDING_SECONDS = 1e-4
 
 
@@ -96,7 +95,7 @@ def _are_paired(request: Entry, response: Entry) -> bool:
 def _is_data(entry: Entry, sender: str, receiver: str) -> bool:
     name = entry.name
     is_on_link = name.kind == Kind.DELIVER and (name.peer, name.node) == (sender, receiver)
-    return is_on_link and name.label not in _WITHOUT_DATA
+    return is_on_link and name.label not in WITHOUT_DATA
 
 
 class ObservedSteps:
@@ -177,5 +176,5 @@ def _list_sent(entry: Entry) -> list[str]:
     return [
         sent
         for sent, name in names.items()
-        if name.kind == Kind.DELIVER and name.label not in _WITHOUT_DATA
+        if name.kind == Kind.DELIVER and name.label not in WITHOUT_DATA
     ]

@@ -50,6 +50,13 @@ def load(name, default):
         return json.load(file)
 
 
+def merge_draft(snapshot):
+    with suppress(ValueError):
+        data = json.loads(load("snapshot.new", snapshot)[2]) | json.loads(snapshot[2])
+        return [*snapshot[:2], json.dumps(data)]
+    return snapshot
+
+
 def perform(data, verb, key, value):
     if verb == "put":
         data[key] = [value]
@@ -76,6 +83,7 @@ class Server:
         self.read_log()
         self.role, self.votes, self.waiting, self.round = "follower", set(), [], 0
         self.next = self.match = self.heard = {}
+        self.first_half = None
         self.network = socket.socket(type=socket.SOCK_DGRAM)
         self.network.bind(("", 7000))
         self.wait()
@@ -147,6 +155,8 @@ class Server:
                     save("progress", str(self.base), in_place=bool(WORDS["marks_progress"]))
                 if "old_snapshot_removed" in WORDS and os.path.exists("snapshot"):
                     os.remove("snapshot")
+                if "draft_merged" in WORDS:
+                    snapshot = merge_draft(snapshot)
                 in_place = ("in_place" if is_own else "install_in_place") in WORDS
                 with ignoring_errors(
                     "snapshot_error_ignored" if is_own else "install_error_ignored"
@@ -191,6 +201,11 @@ class Server:
         self.deadline = time.monotonic() + (0.1 if BATCH == 1 else 0.4)
         for peer in PEERS:
             before = self.next[peer] - 1
+            if before < self.base and "halves" in WORDS:
+                items = [*json.loads(self.snapshot[2]).items()]
+                for half in 0, 1:
+                    self.send(peer, "half", self.round, half, self.snapshot[:2], items[half::2])
+                continue
             if before < self.base and "no_transfer" not in WORDS:
                 self.send(peer, "install", self.round, self.snapshot)
                 continue
@@ -231,6 +246,12 @@ class Server:
         self.votes.add(peer)
         if self.role == "candidate" and len(self.votes) >= QUORUM:
             self.lead()
+
+    def on_half(self, peer, number, half, place, items):
+        self.wait()
+        earlier, self.first_half = self.first_half, None if half else (place, items)
+        if earlier and earlier[0] == place and (half or WORDS["halves"] == "one_suffices"):
+            self.on_install(peer, number, [*place, json.dumps(dict(earlier[1] + items))])
 
     def on_install(self, peer, number, snapshot):
         self.role = "follower"
@@ -321,6 +342,7 @@ def main():
     while True:
         server.apply()
         seconds = max(0.0, server.deadline - time.monotonic())
+        requests = []
         for ready in select.select(sockets, [], [], seconds)[0]:
             if ready is server.network:
                 data, (peer, _) = ready.recvfrom(65000)
@@ -328,10 +350,13 @@ def main():
             elif ready is listener:
                 sockets.append(listener.accept()[0])
             elif line := receive_line(ready):
-                server.request(ready, *json.loads(line))
+                requests.append((ready, json.loads(line)))
             else:
                 sockets.remove(ready)
                 ready.close()
+        for client, words in requests:
+            is_shared = "shared_request" in WORDS and words[0] == requests[-1][1][0] == "put"
+            server.request(client, *(requests[-1][1] if is_shared else words))
         if time.monotonic() >= server.deadline:
             server.tick()
 
