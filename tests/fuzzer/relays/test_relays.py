@@ -208,6 +208,14 @@ def test_a_write_is_torn_before_the_last_power_loss(store, monkeypatch, mistake,
     assert project.list_rows("possibly broken") == rows
 
 
+@pytest.mark.parametrize(("mistake", "rows"), [("removals_unsynced", ["power_loss"]), ("", [])])
+def test_a_power_loss_follows_a_removal_at_once(store, monkeypatch, mistake, rows):
+    project = store(f"every=0 {mistake}", f"{REGISTERS}, remove=ops.delete")
+    monkeypatch.setitem(ENVIRONMENT, "DEMI_TACTICS", "restarts,last_power_loss")
+    project.demi("fuzz target.py --seed 0 -n 1 -j 1 --no-coverage --no-minimize")
+    assert (project.list_rows("broken"), project.list_rows("possibly broken")) == ([], rows)
+
+
 LISTS_ERRORS = f"{REGISTERS}, faults=['crash', 'disk_full', 'disk_error']"
 
 

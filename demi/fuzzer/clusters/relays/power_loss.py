@@ -49,6 +49,8 @@ def lose_power(run: ClusterRun, course: Course) -> Instructions[None]:
         is_served = yield from _tear_write(legs, tears)
     if is_served:
         yield from _cut_power(legs, _sharpen(run, losses))
+        if legs.can_remove:
+            yield from _cut_power_after_removal(legs, losses)
         run.tests_made.add(LAST_POWER_LOSS)
     yield from legs.finish()
     yield from run.recover()
@@ -88,6 +90,16 @@ def _cut_power(legs: Legs, losses: Sequence[External]) -> Instructions[None]:
     yield from others.repair()
     yield from legs.run.work(legs.course.failover_seconds)
     yield from legs.check()
+
+
+def _cut_power_after_removal(legs: Legs, losses: Sequence[External]) -> Instructions[None]:
+    """A removal needs a power loss of its own, since the sync of a write would save it too."""
+    if legs.has_failed() or legs.sees_loss():
+        return
+    yield from legs.gather()
+    if (yield from legs.serve(WRITE)):
+        yield from legs.remove_values()
+        yield from _cut_power(legs, losses)
 
 
 def _list_tears(run: ClusterRun, course: Course, losses: list[External]) -> dict[str, External]:

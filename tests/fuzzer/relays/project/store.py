@@ -128,7 +128,8 @@ class Server:
         with ignoring_errors("write_error_ignored"):
             while data:
                 data = data[os.write(self.file.fileno(), data) :]
-        if "no_sync" not in WORDS:
+        is_exempt = "removals_unsynced" in WORDS and all(one[1] == "delete" for one in entries)
+        if "no_sync" not in WORDS and not is_exempt:
             with ignoring_errors("sync_error_ignored"):
                 os.fsync(self.file.fileno())
         if "rotates" in WORDS:
