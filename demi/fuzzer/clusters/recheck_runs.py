@@ -337,13 +337,18 @@ def _find_flaw(
             return f"{name_event(event)} of {', '.join(event.nodes)} was impossible"
     for event in taken.missed_leader:
         return f"{name_event(event)} was meant for the leader, but none was recognized"
-    has_fill = any(step.writes for step in steps.injections)
-    calls = parse_events(list_client_lines(session)) if has_fill else ()
-    if has_fill and not any(call.status == OK and is_for_fills(call.client) for call in calls):
-        return "none of its bulk writes succeeded"
+    # A fix may rightly refuse any other fill, such as one that a deposed leader has acknowledged.
+    needs_compaction = any(step.writes and step.is_stopped for step in steps.injections)
+    if needs_compaction and not _has_filled(session):
+        return "none of the writes before its compaction succeeded"
     for name, reason in session.stopped_checks():
         return f"the check {name} gave up: {reason}"
     return find_failed_call(session, {*source.successes, *list_actions(steps)} - {"setup"})
+
+
+def _has_filled(session: Session) -> bool:
+    calls = parse_events(list_client_lines(session))
+    return any(call.status == OK and is_for_fills(call.client) for call in calls)
 
 
 def find_failed_call(session: Session, needed: Iterable[str]) -> str:

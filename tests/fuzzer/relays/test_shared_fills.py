@@ -91,11 +91,14 @@ def test_a_variation_goes_on_from_the_fill_of_another(tmp_path, monkeypatch, mis
 
 @pytest.mark.slow
 @pytest.mark.needs("ptrace")
-def test_a_variation_whose_fill_is_refused_is_no_pass(tmp_path, monkeypatch):
+def test_a_refused_fill_is_no_pass_if_it_has_led_to_a_compaction(tmp_path, monkeypatch):
     Store(tmp_path, monkeypatch)
     monkeypatch.chdir(tmp_path)
     with Subject(load_code("target.py", tmp_path, "store", "store").target, {}) as subject:
-        steps = restart_after_fill(80, 150, leader="n2")  # So a follower gets the writes.
-        source = FailingRun(steps, NO_ROLES, 5.0, frozenset(), 0, None, subject.config)
-        result = make_run(subject, Variation(source, 0))
-    assert (result.violation, result.flaw) == (None, "none of its bulk writes succeeded")
+        flaws = []
+        for is_stopped in True, False:
+            # With the leader's part on n2, a follower gets the writes.
+            steps = restart_after_fill(80, 150, is_stopped=is_stopped, leader="n2")
+            source = FailingRun(steps, NO_ROLES, 5.0, frozenset(), 0, None, subject.config)
+            flaws.append(make_run(subject, Variation(source, 0)).flaw)
+    assert flaws == ["none of the writes before its compaction succeeded", ""]
