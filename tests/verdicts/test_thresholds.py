@@ -30,6 +30,7 @@ SERVER = """
 SHORT_CHECK = """
     from demi.engine.clusters import cluster_recheck as check
     check.PASSES = check.FRESH_RUNS = check.DISCOVERY_FACTOR = check.WATCHED_VARIATIONS = 1
+    check.NEW_NUMBER_RUNS = 8
 """
 RAISE = "server.py", "LIMIT = 3", "LIMIT = 3000"
 FIX = "server.py", "values[1:]", "values"
@@ -67,6 +68,15 @@ def test_gone_needs_the_code_that_the_failure_ran(found, tmp_path, name):
     result = project.demi("again -j 1").lines["again"]
     assert result["verdict"] == verdict, result
     assert ("(server.py:" in result["reason"]) == (verdict == "unclear")
+
+
+@pytest.mark.parametrize(("new", "is_longer"), [("values[00:]", True), ("values", False)])
+def test_an_edit_of_only_numbers_gets_a_longer_search(found, tmp_path, new, is_longer):
+    project = SmallProject(tmp_path)
+    shutil.copytree(found, tmp_path, dirs_exist_ok=True)
+    project.edit("server.py", "values[1:]", new)
+    result = project.demi("again -j 1").lines["again"]
+    assert (result["verdict"], result["counts"]["other_runs"] > 8) == ("gone", is_longer), result
 
 
 AT_THE_START = """

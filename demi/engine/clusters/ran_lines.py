@@ -109,11 +109,7 @@ def list_owed_lines(subject: Subject, sources: SourceFiles, trace: Trace) -> lis
     recorded = stored_in_footer(trace.footer, RAN_LINES, _RanLines)
     if recorded is None:
         return []
-    today = _describe_program(subject, sources, recorded.functions)
-    has_new_number = _has_more(today.large_numbers, recorded.large_numbers)
-    is_same_code = today.shape == recorded.shape and not _has_more(
-        recorded.arguments, today.arguments
-    )
+    has_new_number, is_same_code = _compare_program(subject, sources, recorded)
     if not (has_new_number or is_same_code):
         return []
     owed = recorded.functions
@@ -124,6 +120,22 @@ def list_owed_lines(subject: Subject, sources: SourceFiles, trace: Trace) -> lis
     return sorted(
         line for function in owed for line in _list_unedited(function, numbers[function.file])
     )
+
+
+def has_only_new_numbers(subject: Subject, trace: Trace) -> bool:
+    """Return whether the code that a finding has run has a new large number, and differs only in numbers."""
+    recorded = stored_in_footer(trace.footer, RAN_LINES, _RanLines)
+    return recorded is not None and all(_compare_program(subject, SourceFiles(subject), recorded))
+
+
+def _compare_program(
+    subject: Subject, sources: SourceFiles, recorded: _RanLines
+) -> tuple[bool, bool]:
+    """Return whether today's program has a new large number, and whether it is the same but for numbers."""
+    today = _describe_program(subject, sources, recorded.functions)
+    has_lost_argument = _has_more(recorded.arguments, today.arguments)
+    is_same_code = today.shape == recorded.shape and not has_lost_argument
+    return _has_more(today.large_numbers, recorded.large_numbers), is_same_code
 
 
 def _number_lines(checksums: Iterable[int]) -> dict[int, list[int]]:
