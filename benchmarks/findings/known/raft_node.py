@@ -11,6 +11,8 @@ from demi.targets.hashicorp_raft import build, target
 __all__ = ["target"]
 
 build._SOURCE = Path(__file__).with_name("node.go")
+# A recheck looks for the edited source beside the target.
+target._adapter._folder = build._SOURCE.parent
 RELEASE = Path(os.environ["PATH"].partition(os.pathsep)[0])
 if (LIBRARY := RELEASE / "src/github.com/hashicorp/raft").is_dir():
     build.DEBIAN_GOPATH = Path(f"{RELEASE}{os.pathsep}{build.DEBIAN_GOPATH}")
