@@ -213,7 +213,7 @@ class SourceFiles:
         if point.landmark is not None:
             key = point.path, point.landmark
             if key not in self._compiled:
-                self._compiled[key] = _find_compiled(*key)
+                self._compiled[key] = find_compiled(*key)
             path, is_other = self._compiled[key]
         file, external = self._name(path)
         if path.endswith(JVM_SUFFIXES) and not external:
@@ -285,7 +285,7 @@ class SourceFiles:
         return min(equal, key=lambda line: abs(line - frame.line), default=frame.line)
 
 
-def _find_compiled(path: str, landmark: Landmark) -> tuple[str, bool]:
+def find_compiled(path: str, landmark: Landmark) -> tuple[str, bool]:
     """Return where a compiled file's source is on this machine, and whether only another version is."""
     is_other = False
     for place in (Path(path), *(folder / name for folder, name in list_places(path))):

@@ -69,7 +69,10 @@ def with_ran_code(subject: Subject, trace: Trace, *, is_minimal: bool = True) ->
     """
     sources = SourceFiles(subject)
     ran = find_ran_code(subject, trace)
-    if ran.last_new and is_minimal:
+    ran = ran._replace(
+        lines=sources.list_own(ran.lines), later_lines=sources.list_own(ran.later_lines)
+    )
+    if ran.last_new and is_minimal and sources.list_own([ran.last_new]):
         trace = _with_lines(sources, trace, [_format_line(ran.last_new)])
     return with_ran_lines(subject, sources, trace, ran)
 
@@ -91,7 +94,8 @@ def describe_idle_line(line: str, runs: str) -> str:
 
 def list_reached(subject: Subject, run: Callable[[Observer], object]) -> list[Place]:
     """Make a run, and return the lines that it executes."""
-    return sorted({(Path(line.path).name, line.line) for line in watch_lines(subject, run)})
+    lines = SourceFiles(subject).list_own(watch_lines(subject, run))
+    return sorted({(Path(line.path).name, line.line) for line in lines})
 
 
 def find_idle_line(subject: Subject, trace: Trace, runs: Iterable[Collection[Place]]) -> str:
@@ -127,7 +131,8 @@ def _with_lines(sources: SourceFiles, trace: Trace, stack: Iterable[str]) -> Tra
     frames = [*filter(None, map(_LINE.fullmatch, stack))]
     lines = []
     for function, file, number in (frame.groups() for frame in frames):
-        if 0 < int(number) <= len(own := sources.list_checksums(file)):
+        own = sources.list_checksums(file)
+        if 0 < int(number) <= len(own) and not sources.lacks_function(file, function):
             checksum = own[int(number) - 1]
             lines.append(_CallerLine(function, file, checksum, own.count(checksum)))
     return with_footer_key(trace, CALLER_LINES, lines) if lines else trace
@@ -158,7 +163,8 @@ def find_idle_caller(subject: Subject, trace: Trace, stacks: Iterable[Sequence[s
     for name, file in idle[-1:]:  # The others may be helpers that the fix no longer needs.
         if _still_exists(subject, sources, trace, name, file):
             return name
-    lines = {(frame[2], int(frame[3])) for frame in map(_LINE.fullmatch, frames) if frame}
+    places = (frame.groups() for frame in map(_LINE.fullmatch, frames) if frame)
+    lines = {(file, int(at)) for name, file, at in places if not sources.lacks_function(file, name)}
     return _find_idle_line(sources, trace, lines)
 
 

@@ -3,20 +3,26 @@
 from __future__ import annotations
 
 import glob
+import re
 import zlib
 from collections.abc import Iterable
 from contextlib import suppress
+from functools import cache
 from itertools import islice
 from pathlib import Path
 
 from demi.core.branching import starting_cold
+from demi.core.locations import CodePoint
 from demi.interpose.processes.used_files import list_used_files
 from demi.interpose.processes.world import processes
 from demi.scheduler.execute import Subject
+from demi.trace.locations import find_compiled
 
 COMPILED_SOURCES = ".go", ".rs", ".c", ".cc", ".cpp", ".cxx", ".h", ".hpp"
 MAX_NEARBY_BYTES = 200_000
 """A larger file that has not run is taken for data. It is a guess."""
+_NAME_IN_FUNCTION = re.compile(r"(?<![<\w])(?!(?:func|gowrap|deferwrap|range)\d)[^\W\d]\w*")
+"""A part of a function's name that stands in its source, unlike `<lambda>` or Go's `func1`."""
 
 
 class SourceFiles:
@@ -50,6 +56,27 @@ class SourceFiles:
         """Return the lines of a file without their indentation, or none if it is unknown."""
         path = self.find(name)
         return self._read(path) if path else []
+
+    def list_own(self, lines: Iterable[CodePoint]) -> list[CodePoint]:
+        """Leave out the lines of a library's file that merely has the name of a file of the project."""
+        is_namesake = cache(self._is_namesake)
+        return [line for line in lines if not is_namesake(line._replace(line=0))]
+
+    def _is_namesake(self, line: CodePoint) -> bool:
+        name = Path(line.path).name
+        path = find_compiled(line.path, line.landmark)[0] if line.landmark else line.path
+        # The contents are compared, since a program may have been built in a copy of the project.
+        if (own := self.read_lines(name)) and (actual := self._read(Path(path))):
+            return actual != own
+        return self.lacks_function(name, line.function)
+
+    def lacks_function(self, name: str, function: str) -> bool:
+        """Return whether a file cannot hold a function. In C and Rust, a macro may have made its name."""
+        words = _NAME_IN_FUNCTION.findall(function.partition("[")[0])
+        if not (words and name.endswith((".go", ".py"))):
+            return False
+        lines = self.read_lines(name)
+        return bool(lines) and not any(words[-1].encode() in line for line in lines)
 
     def list_checksums(self, name: str) -> list[int]:
         return [*map(zlib.crc32, self.read_lines(name))]
