@@ -70,8 +70,10 @@ def test_gone_needs_the_code_that_the_failure_ran(found, tmp_path, name):
     assert ("(server.py:" in result["reason"]) == (verdict == "unclear")
 
 
-@pytest.mark.parametrize(("new", "is_longer"), [("values[00:]", True), ("values", False)])
-def test_an_edit_of_only_numbers_gets_a_longer_search(found, tmp_path, new, is_longer):
+@pytest.mark.parametrize(
+    ("new", "is_longer"), [("values[00:]", True), ("[*values][:500]", True), ("values", False)]
+)
+def test_an_edit_with_a_large_number_gets_a_longer_search(found, tmp_path, new, is_longer):
     project = SmallProject(tmp_path)
     shutil.copytree(found, tmp_path, dirs_exist_ok=True)
     project.edit("server.py", "values[1:]", new)

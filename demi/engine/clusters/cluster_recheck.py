@@ -6,7 +6,7 @@ Any run with the finding's violation means *still*. *Gone* needs all of this:
 - a run that waits far longer for the moment of the last fault, and for the damage;
 - a run with each other declared fault on the same victim;
 - the seeds of the finding's original runs, and some variations of those;
-- `FRESH_RUNS` runs of the default search, or `NEW_NUMBER_RUNS` if the edit has changed only numbers;
+- `FRESH_RUNS` runs of the default search, or `NEW_NUMBER_RUNS` if the edit has brought a large number;
 - variations that reach the unedited code which the failure ran (`idle_code.py`);
 - no other failure in any of these, and the evidence that a search needs to pass, with its control.
 
@@ -88,7 +88,7 @@ FRESH_RUNS = 10
 EARLY_FRESH_RUNS = 3
 """So many follow the original seed. They have caught edits that made a bug too rare for any variation."""
 NEW_NUMBER_RUNS = 50
-"""They miss a bug that shows in one run of ten once in 190 checks."""
+"""If a bug shows in a tenth of a search's runs, so many runs miss it in one of 190 checks."""
 DISCOVERY_FACTOR = 5
 FRESH_SEED_OFFSET = 1_000
 EARLY_PASSES = 5
@@ -427,11 +427,11 @@ class _Check:
             self._search_on_after_new_numbers(search)
 
     def _search_on_after_new_numbers(self, search: _Series) -> None:
-        """A higher limit leaves the faulty logic as it is, and the minimized steps may no longer reach it."""
-        from demi.engine.clusters.ran_lines import has_only_new_numbers  # It needs Linux.
+        """Another limit or timeout leaves the faulty logic as it is, but the steps may no longer reach it."""
+        from demi.engine.clusters.ran_lines import has_new_large_number  # It needs Linux.
 
         further = NEW_NUMBER_RUNS - search.wanted
-        if further > 0 and has_only_new_numbers(self._subject, self._trace):
+        if further > 0 and has_new_large_number(self._subject, self._trace):
             search.wanted += further
             self._search_runs += further
             self.result.planned += further

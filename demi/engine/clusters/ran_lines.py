@@ -122,10 +122,13 @@ def list_owed_lines(subject: Subject, sources: SourceFiles, trace: Trace) -> lis
     )
 
 
-def has_only_new_numbers(subject: Subject, trace: Trace) -> bool:
-    """Return whether the code that a finding has run has a new large number, and differs only in numbers."""
+def has_new_large_number(subject: Subject, trace: Trace) -> bool:
+    """Return whether an edit has brought a large number into the code that a finding has run, or near it."""
     recorded = stored_in_footer(trace.footer, RAN_LINES, _RanLines)
-    return recorded is not None and all(_compare_program(subject, SourceFiles(subject), recorded))
+    if recorded is None:
+        return False
+    has_new_number, _ = _compare_program(subject, SourceFiles(subject), recorded)
+    return has_new_number
 
 
 def _compare_program(
