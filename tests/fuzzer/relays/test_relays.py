@@ -216,6 +216,17 @@ def test_a_power_loss_follows_a_removal_at_once(store, monkeypatch, mistake, row
     assert (project.list_rows("broken"), project.list_rows("possibly broken")) == ([], rows)
 
 
+@pytest.mark.parametrize("mistake", ["leader_unsynced", "start_unsynced", ""])
+def test_a_power_loss_is_aimed_at_unsynced_data(store, monkeypatch, mistake):
+    project = store(f"every=0 {mistake}")
+    # This store gets no long partition, but asking for one makes the search measure its failover.
+    tactics = "smallest_faults,long_partition,last_power_loss"
+    monkeypatch.setitem(ENVIRONMENT, "DEMI_TACTICS", tactics)
+    project.demi("fuzz target.py --seed 0 -n 1 -j 1 --no-coverage --no-minimize")
+    expected = ["power_loss"] * bool(mistake)
+    assert (project.list_rows("broken"), project.list_rows("possibly broken")) == ([], expected)
+
+
 LISTS_ERRORS = f"{REGISTERS}, faults=['crash', 'disk_full', 'disk_error']"
 
 

@@ -1,7 +1,7 @@
 """End a run with a power loss of all servers, right after they have acknowledged a write.
 
 It comes last, since whatever follows an assumed power loss is only a possible failure. Where the faults
-allow it, one server first loses power during a write.
+allow it, one server first loses power during a write. Further losses hit only servers with unsynced data.
 """
 
 from __future__ import annotations
@@ -48,6 +48,8 @@ def lose_power(run: ClusterRun, course: Course) -> Instructions[None]:
     if is_served and tears:
         is_served = yield from _tear_write(legs, tears)
     if is_served:
+        is_served = yield from _hand_on_unsynced(legs, losses)
+    if is_served:
         yield from _cut_power(legs, _sharpen(run, losses))
         if legs.can_remove:
             yield from _cut_power_after_removal(legs, losses)
@@ -80,13 +82,49 @@ def _sharpen(run: ClusterRun, losses: Sequence[External]) -> Sequence[External]:
     return [replace(loss, args={**arguments_of(loss), kinds.LOSES_NAMES: True}) for loss in losses]
 
 
+def _list_effective(run: ClusterRun, losses: Sequence[External]) -> list[External]:
+    """Return the power losses that would now take something from a disk."""
+    world = run.world
+    if not supports(world, SupportsLostWrites):
+        return []
+    return [loss for loss in losses if world.has_unsynced_writes(loss.nodes[0])]
+
+
+def _hand_on_unsynced(legs: Legs, losses: Sequence[External]) -> Instructions[bool]:
+    """If only a minority has unsynced data after a write, let one of those lose power and carry the next one.
+
+    A leader that does not sync its own log loses nothing while both followers have the write, so the power
+    loss of all servers misses it. Return whether all servers are then back, and take writes.
+    """
+    unsynced = _list_effective(legs.run, losses)
+    is_minority = 0 < 2 * len(unsynced) < len(legs.present)
+    if legs.away or not (legs.can_hand_on and is_minority):
+        return True
+    legs.choose_carrier(unsynced[0].nodes[0])
+    if not (yield from legs.begin()):
+        return False
+    if legs.away:
+        legs.loses_power = True
+        yield from legs.hand_on(restarts=True, prefers_cuts=False)
+        legs.loses_power = False
+        yield from legs.check()
+    if legs.has_failed() or legs.sees_loss():
+        return False
+    yield from legs.gather()
+    return (yield from legs.serve(WRITE))
+
+
 def _cut_power(legs: Legs, losses: Sequence[External]) -> Instructions[None]:
     """Let the servers lose power just after a write, restart them, and read all data."""
     # The server that has taken the write returns last, since it may be the only one that has synced it.
     writer = (legs.caller.server,) if legs.can_hand_on else ()
     yield from legs.keep_away([loss for loss in losses if loss.nodes == writer])
     others = ChainFaults(legs.run, legs.course.declared, loses_power=True)
-    yield from others.begin([loss for loss in losses if loss.nodes != writer])
+    first_losses = [loss for loss in losses if loss.nodes != writer]
+    yield from others.begin(first_losses)
+    yield from others.repair()
+    # A start may rewrite synced data without a sync, which the next write would make up for.
+    yield from others.begin(_list_effective(legs.run, first_losses))
     yield from others.repair()
     yield from legs.run.work(legs.course.failover_seconds)
     yield from legs.check()

@@ -107,17 +107,17 @@ class Server:
             if self.base < index <= self.last() + 1:
                 self.entries[index - self.base - 1 :] = [entry]
         if "torn_record_kept" not in WORDS or not lines:
-            self.rewrite_log()
+            self.rewrite_log(syncs="start_unsynced" not in WORDS)
         self.file = open("log", "a")  # noqa: SIM115
 
-    def rewrite_log(self):
+    def rewrite_log(self, *, syncs=True):
         entries = self.entries
         if "removals_dropped" in WORDS:
             entries = [
                 [one[0], "nothing", "", 0] if one[1] in ("delete", "discard") else one
                 for one in entries
             ]
-        save("log", self.format(self.base + 1, entries))
+        save("log", self.format(self.base + 1, entries), syncs=syncs)
 
     def format(self, first, entries):
         return "".join(json.dumps([index, *one]) + "\n" for index, one in enumerate(entries, first))
@@ -129,6 +129,7 @@ class Server:
             while data:
                 data = data[os.write(self.file.fileno(), data) :]
         is_exempt = "removals_unsynced" in WORDS and all(one[1] == "delete" for one in entries)
+        is_exempt |= "leader_unsynced" in WORDS and self.role == "leader"
         if "no_sync" not in WORDS and not is_exempt:
             with ignoring_errors("sync_error_ignored"):
                 os.fsync(self.file.fileno())
