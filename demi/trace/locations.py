@@ -219,7 +219,8 @@ class SourceFiles:
         if path.endswith(JVM_SUFFIXES) and not external:
             path = file
         text = "" if is_other else self._text(Path(path), point.line) or ""
-        if point.landmark is not None and not text:
+        # A file of Go has no landmark if all its functions are inlined.
+        if (point.landmark is not None or path.endswith(".go")) and not text:
             external = True  # Go names the files of its modules as if they were the project's.
         return SourceLine(
             file, point.line, point.function, text, external, point.landmark, is_other

@@ -65,7 +65,7 @@ class Server:
         self.up, self.saves_syncs, self.on_call, self.written_folders = True, True, None, ()
         self.synced = SyncedFiles(str(folder))
         self.memory, self.files, self.durable = [], {}, {}
-        self.end = 0
+        self.end, self.main = 0, object()
 
 
 class DrawnRun:
@@ -233,16 +233,17 @@ class DrawnRun:
 
     def restart(self, server, kind):
         self.fault = kind.at(server.name)
-        with self.turn(server, kind=self.fault.kind):
-            server.up = False
+        is_at_point = not kind.loses_power and self.draw.random() < 0.5
+        with self.turn(server, kind=Kind.TIMER if is_at_point else self.fault.kind):
+            server.up, server.main = is_at_point, None
             self.note(server, "stops")
             if kind.loses_power:
                 self.note(server, "a power loss")
                 server.synced.lose_power(PowerLoss())
                 server.synced = SyncedFiles(str(server.folder))
                 server.files = {name: [*values] for name, values in server.durable.items()}
-        with self.turn(server, kind=Kind.RESTART):
-            server.up = True
+        with self.turn(server, kind=Kind.TIMER if is_at_point else Kind.RESTART):
+            server.up, server.main = True, object()
             self.note(server, "restarts")
             server.memory = [*server.files.get("snapshot", ()), *server.files.get("log", ())]
             if self.mistake == "dropped at restart":

@@ -23,7 +23,7 @@ ACKNOWLEDGES = "acknowledges"
 ANSWERS = "answers"
 """A server sends the response to a read that returns the value, to its write, or to the wrong call."""
 CRASH = "a crash"
-EXIT = "an exit"
+EXIT = "the end of its process"
 POWER_LOSS = "a power loss"
 ERASURE = "the loss of its disk"
 

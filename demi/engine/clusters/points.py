@@ -223,7 +223,7 @@ def record_unconfirmed_cause(subject: Subject, cause: Cause) -> Trace:
 
 def record_cause(subject: Subject, cause: Cause, *, locate: bool = False) -> Trace:
     """Return the trace of a cause. Raises DivergenceError unless it fails again from a cold start."""
-    trace = record_trial(subject, cause.task, locate=locate)
+    trace = record_trial(subject, cause.task, locate=locate, expected=cause.violation)
     expected = cause.violation.fingerprint
     if trace.violation is None or trace.violation.fingerprint != expected:
         raise DivergenceError(

@@ -326,7 +326,8 @@ class CopyJudge:
         text = (
             f"{node} had it before its restart at {_time_of(restart)}, and has not served it since"
         )
-        return Verdict(UNSEEN, text, [self._look_at_restart(restart)])
+        receipts = (_look_at("gets it", one) for one in self._list(node, GETS, until=until)[:1])
+        return Verdict(UNSEEN, text, [self._look_at_restart(restart), *receipts])
 
     def _find_silent_restart(self, node: str, until: float) -> Sighting | None:
         """Return the first restart since a server has first written the value, and has last served it."""
@@ -348,7 +349,8 @@ class CopyJudge:
         node = restart.at.node
         following = self._list(node, READS, STOPS, after=restart.at.order)[:1]
         if following and following[0].kind == READS:
-            return _look_at("reads it", following[0])
+            # The callers of a read only pass its bytes on, to the functions that ran after it.
+            return Look("reads it", following[0].at, following[0].stack[:1])
         return _look_at("restarts", restart)
 
 

@@ -156,7 +156,7 @@ def _locate(look: Look, watcher: CopyWatcher) -> Place:
     def rank(lines: Sequence[CodePoint]) -> tuple[bool, bool, float]:
         """The project's own code comes first, and then that with the most lines which seldom run."""
         first = files.source_line(lines[0])
-        is_main_loop = bare_function(first) in ("main", "<module>")
+        is_main_loop = bare_function(first).partition(".func")[0] in ("main", "<module>")
         return first.external, is_main_loop, -sum(1 / turns[line] for line in lines)
 
     ranked = sorted(by_function.values(), key=rank)

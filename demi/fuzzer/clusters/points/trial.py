@@ -38,9 +38,10 @@ from demi.fuzzer.clusters.run_verdict import judge_run, judge_violation
 from demi.scheduler.clusters.executor import InstructedStrategy
 from demi.scheduler.clusters.instructions import Branch, FollowItems, Inject, Instructions, Proceed
 from demi.scheduler.clusters.leases import await_recovery, rest_clients
+from demi.scheduler.clusters.observed_run import RunObserver, can_observe, list_followed_values
 from demi.scheduler.clusters.roles import Cluster, list_fixed
 from demi.scheduler.execute import Recording, Subject, execute
-from demi.scheduler.outcome import Observer, Outcome
+from demi.scheduler.outcome import Observer, Observers, Outcome
 from demi.trace.model import Trace
 
 MISSED = "its call never came"
@@ -154,12 +155,18 @@ def perform(
     )
 
 
-def record_trial(subject: Subject, task: TrialTask, *, locate: bool = False) -> Trace:
-    """Make a run from a cold start, and return its trace."""
+def record_trial(
+    subject: Subject, task: TrialTask, *, locate: bool = False, expected: Violation | None = None
+) -> Trace:
+    """Make a run from a cold start, and return its trace, with the copies of the values `expected` names."""
     recording = Recording(subject, locate)
+    follows_copies = expected and list_followed_values(expected) and can_observe(subject)
+    watchers = [RunObserver(subject.world, expected)] if expected and follows_copies else []
     with starting_cold(subject.world):
-        outcome = _TrialRun(subject, task._replace(seconds=inf)).make(recording)
-    return recording.trace(outcome, task.seed, EPISODES)
+        run = _TrialRun(subject, task._replace(seconds=inf))
+        outcome = run.make(Observers(*watchers, recording))
+    trace = recording.trace(outcome, task.seed, EPISODES)
+    return watchers[0].finish(trace) if watchers and trace.violation else trace
 
 
 def read_error(violation: Violation, last_lines: Sequence[str]) -> str:

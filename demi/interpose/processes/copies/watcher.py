@@ -106,6 +106,7 @@ class CopyWatcher:
         self._calls: dict[Thread, tuple[str, str, int]] = {}
         """For a thread in a call on a file: its kind of sighting, its description, and its buffer."""
         self._before_turn: tuple[bool, object, Any] = False, None, None
+        self._turn_began: Moment | None = None
         code.listener = self
 
     def begin_turn(self, event: Event) -> None:
@@ -113,15 +114,14 @@ class CopyWatcher:
         host = self._world.kernel.hosts[event[1]]
         if host.name not in self._servers:
             return
-        self._before_turn = host.up, host.synced, host.on_call
+        self._before_turn = _is_running(host), host.synced, host.on_call
+        self._turn_began = self._now(host)
         if event[0] == Kind.DELIVER and host.up:
             self._note_message(event, host)
         if not self.logs:
             return
-        if event[0] == Kind.RESTART:
-            self._note_for_all(host, kinds.STARTS)
         is_cited = any(not call.ended for call in self._cited)
-        if is_cited or not host.up:
+        if is_cited or not _is_running(host):
             self._code.stop_at_calls(host)
         with_routine = is_cited and self._breakpoints_left > 0
         self._breakpoints_left -= self._code.replant(host, with_routine=with_routine)
@@ -131,7 +131,11 @@ class CopyWatcher:
         if host.name == WORKLOAD_CLIENT:
             self._note_calls(step)
         elif host.name in self._servers and self.logs:
-            was_up, disk, host.on_call = self._before_turn
+            was_running, disk, host.on_call = self._before_turn
+            if _is_running(host) and not was_running:
+                assert self._turn_began is not None
+                for log in self.logs:
+                    log.sightings.append(Sighting(self._turn_began, kinds.STARTS))
             self._note_sends(host)
             is_external = step.event[0] >= FIRST_EXTERNAL
             fault = kind_of(self._world.external(step.event)) if is_external else None
@@ -140,16 +144,12 @@ class CopyWatcher:
                 self._look(host, kinds.STOPS, kinds.ERASURE if is_erased else kinds.POWER_LOSS)
                 return
             self._look(host)
-            if was_up and not host.up:
+            if was_running and not _is_running(host):
                 self._look(host, kinds.STOPS, kinds.CRASH if fault is CRASH else kinds.EXIT)
 
     def _now(self, host: ProcessNode) -> Moment:
         seconds = self._world.kernel.clock.now / 1e9
         return Moment(next(self._orders), self._turn, self.step, seconds, host.name)
-
-    def _note_for_all(self, host: ProcessNode, kind: str) -> None:
-        for log in self.logs:
-            log.sightings.append(Sighting(self._now(host), kind))
 
     # ---- messages
 
@@ -317,6 +317,11 @@ class CopyWatcher:
             data = thread.process.read(buffer, thread.tracee.result)
             for log in (log for log in self.logs if shows_value(log.value, data)):
                 log.sightings.append(Sighting(self._now(host), kind, other, _read_stack(thread)))
+
+
+def _is_running(host: ProcessNode) -> bool:
+    """After a fault point has killed a program, its machine stays up and starts it again."""
+    return host.up and host.main is not None
 
 
 def _list_values(call: Call) -> list[int]:

@@ -167,7 +167,8 @@ class CodeWatcher:
         self._is_after_external = is_external
         if (node := self._nodes.get(event[1])) is not None:
             self._attach(node)
-            self._restarting = node if event[0] == Kind.RESTART else None
+            may_start = event[0] == Kind.RESTART or node.main is None
+            self._restarting = node if may_start else None
             node.on_call = self._note_call if with_writes or self._restarting else None
         self._stacks_left = MAX_STACKS_PER_STEP
         self._signalled = ()
