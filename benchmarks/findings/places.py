@@ -20,62 +20,67 @@ from typing import NamedTuple
 
 STORES = Path(__file__).with_name("places")
 GO_STORES = Path(__file__).parents[1] / "clusters/stores"
+OPERATIONS = Path(__file__).parents[2] / "tests/fuzzer/relays/project"
+
+
+class Store(NamedTuple):
+    folders: list[Path]
+    file: str
+    build: str
+    target: str = "target.py:target"
+
+
 BUILDS = {
-    "go": ([GO_STORES / "common", GO_STORES / "raft"], "raft.go", "go build -o server ."),
-    "python": ([STORES / "python"], "store.py", "true"),
-    "c": ([STORES / "c"], "store.c", "cc -w -g -O2 store.c -o server"),
-    "rust": ([STORES / "rust"], "store.rs", "rustc --edition 2024 -g -O store.rs -o server"),
+    "go": Store([GO_STORES / "common", GO_STORES / "raft"], "raft.go", "go build -o server ."),
+    "snapshots": Store(
+        [OPERATIONS, GO_STORES / "snapshots"],
+        "store.go",
+        "go build -o server store.go",
+        "target.py:go --set every=100",
+    ),
+    "python": Store([STORES / "python"], "store.py", "true"),
+    "c": Store([STORES / "c"], "store.c", "cc -w -g -O2 store.c -o server"),
+    "rust": Store([STORES / "rust"], "store.rs", "rustc --edition 2024 -g -O store.rs -o server"),
 }
 
 
 class Mistake(NamedTuple):
     """The first `old` in a store becomes `new`."""
 
-    language: str
+    store: str
     function: str
     old: str
     new: str = ""
 
 
 MISTAKES = {
-    "leader-no-sync": Mistake("go", "propose", "\tn.host.Sync()\n\tfor _", "\tfor _"),
-    "replay-bound": Mistake(
-        "go", "NewNode", "r.First <= n.lastIndex()+1", "r.First <= n.lastIndex()"
+    "small-majority": Mistake(
+        "go", "hasMajority", "2*count > len(n.peers)+1", "2*count >= len(n.peers)"
     ),
-    "commit-bound": Mistake(
-        "go", "advanceCommit", "match[peer] >= index", "match[peer] >= index-1"
+    "record-without-index": Mistake("go", "replaceFrom", "First: first, "),
+    "append-not-synced": Mistake("snapshots", "add", "\tcheck(file.Sync())\n"),
+    "data-not-installed": Mistake("snapshots", "install", "\tdata = maps.Clone(received.Data)\n"),
+    "waits-for-old-index": Mistake("snapshots", "perform", "w.index = last()", "w.index = applied"),
+    "snapshot-of-old-data": Mistake(
+        "snapshots", "apply", "maps.Clone(before)", "maps.Clone(snapshot.Data)"
     ),
-    "vote-by-commit": Mistake(
-        "go",
-        "onVote",
-        "m.LogTerm == lastTerm && m.Index >= n.lastIndex()",
-        "m.Index >= n.snapshot.Index",
+    "synced-before-flush": Mistake(
+        "python", "write_snapshot", "file=file, flush=True", "file=file, flush=False"
     ),
-    "no-log-sync": Mistake(
-        "python", "save", "    os.fsync(log.fileno())\n    values", "    values"
-    ),
-    "snapshot-of-log": Mistake(
-        "python", "write_snapshot", "sorted(values), file", "sorted(logged), file"
-    ),
-    "first-line-only": Mistake("python", "load", "file.read().split()", "file.readline().split()"),
-    "not-reopened": Mistake("c", "compact", "    close(log_fd); open_log();\n"),
-    "last-key-dropped": Mistake(
-        "c", "compact", "i < keys; i++)\n        if (table", "i < keys - 1; i++)\n        if (table"
-    ),
-    "old-value-logged": Mistake(
+    "opened-for-writing": Mistake("python", "load", '"a+"', '"w+"'),
+    "oldest-record-wins": Mistake(
         "c",
-        "put",
-        "one->value = value;\n    write(log_fd, one, sizeof *one);",
-        "write(log_fd, one, sizeof *one);\n    one->value = value;",
+        "replay",
+        "find(one.key)->value = one.value",
+        "if (!find(one.key)->value) find(one.key)->value = one.value",
     ),
-    "no-flush": Mistake("rust", "persist", "        self.log.flush().unwrap();\n"),
-    "replies-at-once": Mistake(
-        "rust",
-        "on_add",
-        'format!("copy {value} {client}"));',
-        'format!("copy {value} {client}"));\n        self.send(client, "ok".into());',
+    "size-of-pointer": Mistake("c", "put", "one, sizeof *one", "one, sizeof one"),
+    "not-appending": Mistake("c", "open_log", " | O_APPEND"),
+    "first-record-skipped": Mistake(
+        "rust", "recover", "chunks_exact(4)", "chunks_exact(4).skip(1)"
     ),
 }
+TWINS = {f"correct-{store}": Mistake(store, "", "") for store in BUILDS}
 
 
 def list_functions(trace: Path) -> tuple[list[str], int]:
@@ -96,8 +101,8 @@ def list_functions(trace: Path) -> tuple[list[str], int]:
 
 
 def measure(name: str, options: argparse.Namespace) -> str:
-    mistake = MISTAKES[name]
-    sources, file, build = BUILDS[mistake.language]
+    mistake = (MISTAKES | TWINS)[name]
+    sources, file, build, target = BUILDS[mistake.store]
     folder = options.work / name
     shutil.rmtree(folder, ignore_errors=True)
     for source in sources:
@@ -106,16 +111,8 @@ def measure(name: str, options: argparse.Namespace) -> str:
     assert mistake.old in text
     (folder / file).write_text(text.replace(mistake.old, mistake.new, 1))
     subprocess.run(build.split(), cwd=folder, check=True)
-    command = [
-        *shlex.split(options.demi),
-        "--json",
-        "fuzz",
-        "target.py:target",
-        "-j",
-        "1",
-        "--seed",
-        "1",
-    ]
+    command = [*shlex.split(options.demi), "--json", "fuzz", *target.split(), "-j", "1"]
+    command += ["--seed", "1"]
     command += ["--max-time", options.max_time, *([] if options.minimize else ["--no-minimize"])]
     before = sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
     output = subprocess.run(command, cwd=folder, capture_output=True, text=True, check=False).stdout
@@ -125,7 +122,9 @@ def measure(name: str, options: argparse.Namespace) -> str:
     reports = [one for kind in ("violation", "advisory") for one in messages if one["type"] == kind]
     if not reports:
         return f"not found in {seconds:.0f} s"
-    functions, lines = list_functions(folder / (reports[0]["minimized"] or reports[0])["saved"])
+    if not (saved := (reports[0].get("minimized") or reports[0])["saved"]):
+        return f"found too late to be recorded, after {seconds:.0f} s"
+    functions, lines = list_functions(folder / saved)
     rank = functions.index(mistake.function) + 1 if mistake.function in functions else "-"
     return f"rank {rank}  {lines:3} lines  {seconds:3.0f} s  {' '.join(functions[:6])}"
 
@@ -133,10 +132,10 @@ def measure(name: str, options: argparse.Namespace) -> str:
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("work", type=Path)
-    parser.add_argument("mistakes", nargs="*", default=[*MISTAKES])
+    parser.add_argument("mistakes", nargs="*", default=[*MISTAKES], help=f"or {', '.join(TWINS)}")
     parser.add_argument("--demi", default="demi")
     parser.add_argument("--minimize", action="store_true")
     parser.add_argument("--max-time", default="90s")
     given = parser.parse_args()
     for one in given.mistakes:
-        print(f"{one:18}{MISTAKES[one].function:16}{measure(one, given)}", flush=True)
+        print(f"{one:22}{measure(one, given)}", flush=True)

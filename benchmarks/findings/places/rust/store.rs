@@ -1,4 +1,4 @@
-//! A set on two servers. Each stores a value, and answers once the other one has stored it too.
+//! A set on two servers. A server answers once the other one has stored the same values.
 use std::collections::BTreeSet;
 use std::fs::{File, OpenOptions};
 use std::io::{BufWriter, Read, Write};
@@ -25,22 +25,22 @@ impl Store {
         let _ = self.socket.send_to(text.as_bytes(), address);
     }
 
-    fn on_add(&mut self, client: &str, value: u32) {
-        self.persist(value);
-        self.send(&self.peer, format!("copy {value} {client}"));
-    }
-
-    fn on_copy(&mut self, client: &str, value: u32) {
-        self.persist(value);
-        self.send(&self.peer, format!("copied {value} {client}"));
+    fn merge(&mut self, words: &[&str]) -> String {
+        for value in words.iter().map(|word| word.parse().unwrap()) {
+            if !self.values.contains(&value) {
+                self.persist(value);
+            }
+        }
+        self.values.iter().map(|value| format!("{value} ")).collect()
     }
 
     fn handle(&mut self, sender: &str, text: &str) {
-        match text.split(' ').collect::<Vec<_>>()[..] {
-            ["add", value] => self.on_add(sender, value.parse().unwrap()),
-            ["copy", value, client] => self.on_copy(client, value.parse().unwrap()),
-            ["copied", _, client] => self.send(client, "ok".into()),
-            _ => self.send(sender, self.values.iter().map(|value| format!("{value} ")).collect()),
+        let words: Vec<_> = text.split_whitespace().collect();
+        let values = self.merge(&words[2..]);
+        match words[0] {
+            "request" => self.send(&self.peer, format!("copy {sender} {values}")),
+            "copy" => self.send(&self.peer, format!("copied {} {values}", words[1])),
+            _ => self.send(words[1], values),
         }
     }
 }
@@ -51,7 +51,7 @@ fn main() {
     let socket = UdpSocket::bind("0.0.0.0:8000").unwrap();
     let peer = format!("{}:8000", std::env::args().nth(1).unwrap());
     let mut store = Store { values, log: BufWriter::new(file), socket, peer };
-    let mut buffer = [0; 100];
+    let mut buffer = [0; 65535];
     loop {
         if let Ok((size, sender)) = store.socket.recv_from(&mut buffer) {
             store.handle(&sender.to_string(), &String::from_utf8_lossy(&buffer[..size]));

@@ -1,4 +1,4 @@
-"""The set of `store.rs`. A value that was never acknowledged may stay on one server."""
+"""The set of `store.rs`."""
 
 import socket
 
@@ -14,8 +14,8 @@ def ask(host, request):
 target = demi.replicated(
     "pair",
     {"n1": "./server {n2}", "n2": "./server {n1}"},
-    add=lambda host, value: ask(host, f"add {value}"),
-    read=lambda host: ask(host, "read"),
+    add=lambda host, value: ask(host, f"request - {value}"),
+    read=lambda host: ask(host, "request -"),
     faults=["crash", "power_loss", "cut"],
     recovery=5,
 )
