@@ -42,12 +42,16 @@ def project(tmp_path, monkeypatch):
     monkeypatch.chdir(shutil.copytree(Path(__file__).with_name("project"), tmp_path / "project"))
 
 
-def search(edits, *, minimize=False):
+def edit(edits):
     for file in Path("store.py"), Path("target.py"):
         text = file.read_text()
         for old, new in edits.items():
             text = text.replace(old, new)
         file.write_text(text)
+
+
+def search(edits, *, minimize=False):
+    edit(edits)
     target = os.path.abspath("target.py")
     return demi.fuzz(
         target, seed=1, runs=1, settings={"scenario": "story"}, minimize=minimize
@@ -82,6 +86,37 @@ def test_the_function_at_fault_is_named_first(edits, rule, function):
     step = str(place.step)
     assert suggest_watch_options(trace)[:6] == ["--node", "n1", "--from", step, "--to", step]
     assert digest(with_footer_key(trace, COPIES, [])) == digest(trace)
+
+
+def test_nothing_is_said_to_be_missing_from_files_that_are_too_large():
+    allocation = "os.posix_fallocate(os.open('big', os.O_RDWR | os.O_CREAT), 0, 300 << 20)"
+    (found,) = search({**UNFLUSHED, "server.bind(": f"{allocation}\nserver.bind("})
+    (copies,) = copies_of(found.best.trace)
+    assert (copies.rule, copies.limit) == ("unseen", "the files of n1 are too large to search")
+
+
+def test_no_secret_reaches_a_row(monkeypatch):
+    monkeypatch.setenv("DB_PASSWORD", secret := "hunter2-Zq81xk")
+    edits = {
+        '"snapshot"': 'os.environ["DB_PASSWORD"]',
+        "import demi": "import os\nimport demi",
+        '"python3 -S store.py"': 'demi.Server("python3 -S store.py", environment=VARIABLES)',
+        "def ask": 'VARIABLES = {"DB_PASSWORD": os.environ["DB_PASSWORD"]}\ndef ask',
+    }
+    (found,) = search(UNSYNCED | edits)
+    (copies,) = copies_of(found.best.trace)
+    assert "took the copy of n1 in " in copies.sentence and secret not in repr(copies)
+
+
+def test_the_finding_of_a_fault_point_has_the_kill_and_the_start_in_its_row():
+    swapped = {"write_snapshot()\n        empty_log()": "empty_log()\n        write_snapshot()"}
+    edit(FIXED | swapped)
+    Path("target.py").write_text(Path("target.py").read_text().partition("@target.scenario")[0])
+    (found,) = demi.fuzz(os.path.abspath("target.py"), seed=1, runs=3, minimize=False).violations
+    assert found.best.trace.violation.detail.point
+    copies, *_ = copies_of(found.best.trace)
+    assert (copies.rule, copies.places[0].frames[0].function) == ("destroyed", "empty_log")
+    assert "stops" in [change.what for change in copies.rows["n1"]]
 
 
 def test_the_correct_store_passes():
