@@ -62,7 +62,7 @@ MISTAKES = {
     "data-not-installed": Mistake("snapshots", "install", "\tdata = maps.Clone(received.Data)\n"),
     "waits-for-old-index": Mistake("snapshots", "perform", "w.index = last()", "w.index = applied"),
     "snapshot-of-old-data": Mistake(
-        "snapshots", "apply", "maps.Clone(before)", "maps.Clone(snapshot.Data)"
+        "snapshots", "apply", "before := data", "before := snapshot.Data"
     ),
     "synced-before-flush": Mistake(
         "python", "write_snapshot", "file=file, flush=True", "file=file, flush=False"
@@ -94,7 +94,7 @@ def list_functions(trace: Path) -> tuple[list[str], int]:
     leads = *sequence.get("leads", []), *sequence.get("handlers", [])
     frames = [*place.get("stack", []), *(one["first"] for one in place.get("functions", []))]
     frames += (lead["location"]["frames"][0] for lead in leads)
-    names = (re.sub(r"\.func\d+|::\{closure.*", "", frame["function"]) for frame in frames)
+    names = (re.sub(r"\.func\d+|\[.*|::\{closure.*", "", frame["function"]) for frame in frames)
     return [*dict.fromkeys(re.split(r"[.:]", name)[-1] for name in names)], place.get(
         "line_count", 0
     )

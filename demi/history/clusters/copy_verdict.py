@@ -49,7 +49,8 @@ class Verdict(NamedTuple):
 
 
 def _look_at(what: str, sighting: Sighting) -> Look:
-    return Look(what, sighting.at, sighting.stack)
+    # The callers of a read only pass its bytes on, to the functions that run after it.
+    return Look(what, sighting.at, sighting.stack[:1] if sighting.kind == READS else sighting.stack)
 
 
 def _time_of(sighting: Sighting) -> str:
@@ -64,9 +65,17 @@ class CopyJudge:
     """Applies the rules to the log of one value, whose sightings are in order."""
 
     def __init__(
-        self, log: ValueLog, servers: Sequence[str], terms: Sequence[Term], *, is_minimized: bool
+        self,
+        log: ValueLog,
+        servers: Sequence[str],
+        terms: Sequence[Term],
+        *,
+        is_minimized: bool,
+        is_lasting: bool,
     ) -> None:
+        """A loss that `is_lasting` is no matter of one read."""
         self._is_minimized = is_minimized
+        self._is_lasting = is_lasting
         self._log = log
         self._servers = servers
         self._terms = terms
@@ -102,8 +111,8 @@ class CopyJudge:
         is_only_proxy = senders.isdisjoint(self._servers) and is_stored_elsewhere and has_not_stored
         return bool(senders) and not is_only_proxy
 
-    def explain_missing(self, *, is_lasting: bool) -> Verdict | None:
-        """Say why the wrong response lacks the value. A loss that `is_lasting` is no matter of one read."""
+    def explain_missing(self) -> Verdict | None:
+        """Say why the wrong response lacks the value."""
         if (answer := self._answer) is None:
             return None
         node = answer.at.node
@@ -114,7 +123,7 @@ class CopyJudge:
                 return verdict
         if self._has_had(node, until):
             return self._explain_server(node, until)
-        return self._explain_lag(answer, is_lasting=is_lasting)
+        return self._explain_lag(answer)
 
     def explain_unexpected(self) -> Verdict | None:
         """Say from where the server last took the value that it should not have returned."""
@@ -125,7 +134,13 @@ class CopyJudge:
             return None
         verb = "read" if source.kind == READS else "got"
         text = f"{node} last {verb} it from {source.other} at {_time_of(source)}, and returned it"
-        return Verdict("unexpected", text, [_look_at(f"{source.kind} it", source)])
+        looks = [_look_at(f"{source.kind} it", source)]
+        # A client names a value for the second time in order to remove it.
+        receipts = self._list(node, GETS, until=source.at.order - 1)
+        requests = [one for one in receipts if one.other not in self._servers]
+        if source.kind == READS and requests[1:]:
+            looks.append(_look_at("last gets it from a client", requests[-1]))
+        return Verdict("unexpected", text, looks)
 
     def _look_at_ack(self, ack: Sighting) -> Look:
         """A proxy only passes on the acknowledgement of another server."""
@@ -135,6 +150,9 @@ class CopyJudge:
         if message and message.sent and is_passed_on and not self._list_writes(node, ack.at.order):
             return Look(f"replies to {node}", message.sent)
         return _look_at("acknowledges it", ack)
+
+    def _look_at_receipt(self, node: str) -> list[Look]:
+        return [_look_at("gets it", one) for one in self._list(node, GETS)[:1]]
 
     def _judge_unsynced_ack(self, ack: Sighting, until: float) -> Verdict | None:
         """A minority had synced it at the acknowledgement, and a fault took a copy that never was."""
@@ -177,7 +195,8 @@ class CopyJudge:
         lacking = [node for node in self._servers if not self._has_had(node, ack.at.order)]
         is_minority = 2 * len(lacking) >= len(self._servers)
         # A server that had it by the time of its answer has lost it for another reason.
-        is_responder_behind = not self._has_had(answer.at.node, answer.at.order)
+        has_kept = self._list_writes if self._list_writes(ack.at.node, inf) else self._has_had
+        is_responder_behind = not has_kept(answer.at.node, answer.at.order)
         is_dropped = any(self._has_lost(node, answer.at.order) for node in self._servers)
         if not (is_minority and (is_responder_behind or is_dropped)):
             return None
@@ -189,7 +208,9 @@ class CopyJudge:
             return None
         else:
             text += ", without hearing from any server since the write began"
-        return Verdict("unsent ack", text, [self._look_at_ack(ack)])
+        # What an acknowledgement waits for may have been decided when the request came.
+        looks = [self._look_at_ack(ack), *self._look_at_receipt(ack.at.node)]
+        return Verdict("unsent ack", text, looks)
 
     def _has_lost(self, node: str, until: float) -> bool:
         return bool(self._list_writes(node, until)) and not self._find_files(node, until).written
@@ -235,7 +256,7 @@ class CopyJudge:
         looks.append(_look_at("gets that message", message))
         return Verdict(rule, f"{text}, which had got it", looks)
 
-    def _explain_lag(self, answer: Sighting, *, is_lasting: bool) -> Verdict | None:
+    def _explain_lag(self, answer: Sighting) -> Verdict | None:
         node = answer.at.node
         heard = self._list(node, GETS, HEARS, until=answer.at.order)
         last = _last([one for one in heard if one.other in self._servers])
@@ -243,7 +264,7 @@ class CopyJudge:
         text = f"{node} answered at {_time_of(answer)} without hearing from any server since the"
         if last is None:
             return Verdict("alone", f"{text} write", looks) if self._servers[1:] else None
-        if not is_lasting and self._log.asked and last.at.order < self._log.asked.order:
+        if not self._is_lasting and self._log.asked and last.at.order < self._log.asked.order:
             return Verdict("alone", f"{text} request", looks)
         if not self._log.sees_messages:
             return None
@@ -309,14 +330,19 @@ class CopyJudge:
         return Verdict("unwritten", text, [_look_at("gets it", receipt)])
 
     def _explain_unserved(self, node: str, files: Files, until: float) -> Verdict:
-        if restart := self._find_silent_restart(node, until):
+        copy = _find_latest_copy(self._list_writes(node, until))
+        looks = [_look_at("writes it", copy)]
+        restart = self._find_silent_restart(node, until)
+        # A copy that is made after the start, such as a received snapshot, replaces what that has loaded.
+        if restart and copy.at.turn <= restart.at.turn:
             text = self._describe_restart(restart, until)
-            return Verdict("restart", text, [self._look_at_restart(restart)])
-        text = f"{node} had it in {files.written[0]}"
-        looks = [_look_at("writes it", _find_latest_copy(self._list_writes(node, until)))]
+            return Verdict("restart", text, [self._look_at_restart(restart), *looks])
+        if restart:
+            looks.append(self._look_at_restart(restart))
         if self._answer is not None and self._answer.at.node == node:
-            looks.insert(0, _look_at("answers", self._answer))
-        return Verdict("unserved", f"{text}, and went on without it", looks)
+            looks.insert(len(looks) if self._is_lasting else 0, _look_at("answers", self._answer))
+        text = f"{node} had it in {files.written[0]}, and went on without it"
+        return Verdict("unserved", text, looks)
 
     def _explain_restart(self, node: str, until: float) -> Verdict | None:
         """Without a view into the files, it is still known that a server has not served it since a start."""
@@ -326,8 +352,10 @@ class CopyJudge:
         text = (
             f"{node} had it before its restart at {_time_of(restart)}, and has not served it since"
         )
-        receipts = (_look_at("gets it", one) for one in self._list(node, GETS, until=until)[:1])
-        return Verdict(UNSEEN, text, [self._look_at_restart(restart), *receipts])
+        looks = self._look_at_receipt(node)
+        # If no file was ever seen to have it, the start may have had nothing to load.
+        looks.insert(0 if self._list_writes(node, until) else 1, self._look_at_restart(restart))
+        return Verdict(UNSEEN, text, looks)
 
     def _find_silent_restart(self, node: str, until: float) -> Sighting | None:
         """Return the first restart since a server has first written the value, and has last served it."""
@@ -349,8 +377,7 @@ class CopyJudge:
         node = restart.at.node
         following = self._list(node, READS, STOPS, after=restart.at.order)[:1]
         if following and following[0].kind == READS:
-            # The callers of a read only pass its bytes on, to the functions that ran after it.
-            return Look("reads it", following[0].at, following[0].stack[:1])
+            return _look_at("reads it", following[0])
         return _look_at("restarts", restart)
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections import Counter, defaultdict
 from collections.abc import Sequence
 from contextlib import nullcontext
@@ -36,6 +37,8 @@ if TYPE_CHECKING:
 MAX_VALUES = 4
 MAX_FRAMES = 4
 MAX_FUNCTIONS = 12
+_CLOSURE_OR_INSTANCE = re.compile(r"(\.func\d|\.gowrap\d|::\{closure|\[).*")
+"""Such a part of a name is left out, since its lines belong to the function that the source shows."""
 
 
 def list_followed_values(violation: Violation | None) -> list[int]:
@@ -111,7 +114,8 @@ def describe_copies(
 ) -> Copies:
     """Return the rows of a value, with a sentence and places if the wrong call is about that value."""
     log.sightings.sort(key=lambda one: one.at.order)  # A response is recognized when it arrives.
-    judge = CopyJudge(log, watcher.servers, terms, is_minimized=is_minimized)
+    is_lasting = evidence.symptom == MISSING
+    judge = CopyJudge(log, watcher.servers, terms, is_minimized=is_minimized, is_lasting=is_lasting)
     acks = (one.at for one in log.sightings if one.kind == ACKNOWLEDGES)
     is_due = log.asked is not None and any(ack.order < log.asked.order for ack in acks)
     is_owed = evidence.symptom == MISSING or evidence.expected == str(log.value) or is_due
@@ -120,7 +124,7 @@ def describe_copies(
     if log.is_returned and is_unwanted:
         verdict = judge.explain_unexpected()
     elif not log.is_returned and is_owed and evidence.symptom != ISOLATION:
-        verdict = judge.explain_missing(is_lasting=evidence.symptom == MISSING)
+        verdict = judge.explain_missing()
     rows = {}
     for node in watcher.servers:
         own = (one for one in log.sightings if one.at.node == node)
@@ -151,12 +155,12 @@ def _locate(look: Look, watcher: CopyWatcher) -> Place:
     by_function = defaultdict[tuple[str, str], list[CodePoint]](list)
     for line in dict.fromkeys(watcher.lines.get(look.at.turn, ())):
         if not is_of_transport_library(line.path):
-            by_function[line.path, line.function.partition(".func")[0]].append(line)
+            by_function[line.path, _CLOSURE_OR_INSTANCE.sub("", line.function)].append(line)
 
     def rank(lines: Sequence[CodePoint]) -> tuple[bool, bool, float]:
         """The project's own code comes first, and then that with the most lines which seldom run."""
         first = files.source_line(lines[0])
-        is_main_loop = bare_function(first).partition(".func")[0] in ("main", "<module>")
+        is_main_loop = _CLOSURE_OR_INSTANCE.sub("", bare_function(first)) in ("main", "<module>")
         return first.external, is_main_loop, -sum(1 / turns[line] for line in lines)
 
     ranked = sorted(by_function.values(), key=rank)
