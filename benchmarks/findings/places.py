@@ -2,8 +2,9 @@
 
     python benchmarks/findings/places.py WORK [MISTAKE ...] [--demi "PATH/demi"] [--minimize]
 
-The mistakes were written after the rules of `copies`, by the same model. `--demi` measures another release,
-whose functions are those of `lead`, `unusual` and `related`; it has them only with `--minimize`.
+The mistakes were written after the rules of `copies`, by the same model, and three have since led to
+another order of the places. `--demi` measures another release, whose functions are those of `lead`,
+`unusual` and `related`; it has them only with `--minimize`.
 """
 
 from __future__ import annotations
@@ -76,9 +77,7 @@ MISTAKES = {
     ),
     "size-of-pointer": Mistake("c", "put", "one, sizeof *one", "one, sizeof one"),
     "not-appending": Mistake("c", "open_log", " | O_APPEND"),
-    "first-record-skipped": Mistake(
-        "rust", "recover", "chunks_exact(4)", "chunks_exact(4).skip(1)"
-    ),
+    "only-first-block": Mistake("rust", "recover", "file.read_to_end", "file.take(64).read_to_end"),
 }
 TWINS = {f"correct-{store}": Mistake(store, "", "") for store in BUILDS}
 

@@ -64,3 +64,24 @@ def test_an_inlined_line_has_its_function_and_its_callers(build, tmp_path, monke
     names = [(bare_function(SourceLine(*frame[:3])), frame.line) for frame in stack]
     assert names == [("save", 3), ("accept_entry", 5), ("main", source.count("\n"))]
     assert stack[0] == code.lines[address] and (stack[0].path, stack[0].function) in code.shapes
+
+
+ONLY_LIBRARY_CALLS = """use std::io::Read;
+fn recover() -> usize {
+    let mut bytes = Vec::new();
+    std::io::stdin().take(64).read_to_end(&mut bytes).unwrap();
+    bytes.iter().filter(|byte| **byte > 9).count()
+}
+fn main() { std::process::exit(recover() as i32); }
+"""
+
+
+@pytest.mark.slow
+def test_a_line_that_only_calls_inlined_library_code_is_watched(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    require_program("rustc")
+    Path("store.rs").write_text(ONLY_LIBRARY_CALLS)
+    subprocess.run(["rustc", "-g", "-O", "store.rs"], check=True)
+    path = str(tmp_path / "store")
+    code = NativeCode(Module(range(1 << 40), 0, ElfFile(path), path, path))
+    assert ("store::recover", 5) in {(line.function, line.line) for line in code.lines.values()}

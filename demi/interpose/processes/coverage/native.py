@@ -67,6 +67,12 @@ class NativeCode(MachineCode):
                 self._landmarks[first.path] = name, first.line
         sites = self.table.sites if self.table else ()
         lines = {address: line for address in sites if (line := self._line_at(address))}
+        # A line that only calls a library has no instruction of its own, once those calls are inlined.
+        known = {(line.path, line.line) for line in lines.values()}
+        entries = self._inlined.entries if self._inlined else {}
+        for place, address in entries.items():
+            if place not in known and (line := self._line_at(address)):
+                lines.setdefault(address, line)
         super().__init__(elf, lines or self._functions)
 
     def _line_at(self, address: int) -> CodePoint | None:

@@ -28,7 +28,11 @@ class InlinedCall(NamedTuple):
 
 
 class InlinedCalls:
-    """The inlined calls in the units of a program for whose paths `is_own` holds."""
+    """The inlined calls in the units of a program for whose paths `is_own` holds.
+
+    Attributes:
+        entries: For each such path and line, the lowest address of a call that it makes.
+    """
 
     def __init__(self, path: str, is_own: Callable[[str], bool]) -> None:
         calls: list[InlinedCall] = []
@@ -38,6 +42,7 @@ class InlinedCalls:
                 bytes_left -= unit.size
                 calls += _read_calls(unit.get_top_DIE(), list_source_files(program, folder), 0)
         calls.sort(reverse=True)
+        self.entries = {(call.path, call.line): call.begin for call in calls if is_own(call.path)}
         self._addresses = sorted({address for call in calls for address in (call.begin, call.end)})
         self._chains: list[list[InlinedCall]] = [[]]
         for address in self._addresses:
