@@ -617,9 +617,10 @@ def _counts_a_list(body: object) -> bool:
 
 def _field_values(body: object) -> Iterator[object]:
     """Yield the values of an object's fields, and of the objects in those."""
-    for value in body.values() if isinstance(body, Mapping) else ():
-        yield value
-        yield from _field_values(value)
+    if isinstance(body, Mapping):
+        for value in body.values():
+            yield value
+            yield from _field_values(value)
 
 
 def _is_signed(value: object) -> bool:

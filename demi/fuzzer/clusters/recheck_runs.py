@@ -199,10 +199,10 @@ def _number_start(subject: Subject, variation: Variation) -> int:
     """Return from 1 which start of a workload a variation shares with others, or 0 if it shares none."""
     if not variation.number or subject.target.profile(subject.config).steady_clients is None:
         return 0
-    return (
-        1
-        + (variation.source.seed % VARIATIONS_PER_START + variation.number) // VARIATIONS_PER_START
-    )
+    # Runs share a start if their seeds lie in the same block of `VARIATIONS_PER_START` seeds.
+    first_block = variation.source.seed // VARIATIONS_PER_START
+    block = (variation.source.seed + variation.number) // VARIATIONS_PER_START
+    return 1 + block - first_block
 
 
 def _edit_steps(subject: Subject, variation: Variation) -> StepList:

@@ -83,7 +83,11 @@ def _find_long_fill(steps: StepList) -> InjectionStep | None:
 
 
 def _join_in_fill(first: StepList, second: StepList, position: int, pause: float) -> StepList:
-    """Return one list up to late in the fill at a position, and after a pause the rest of another."""
+    """Join two variations of one list within the fill at `position`.
+
+    The result has the steps of `first` and `SHARED_SHARE` of the fill's writes. After `pause` seconds, it
+    goes on with the remaining writes and the later steps of `second`.
+    """
 
     def find_fill(steps: StepList) -> tuple[int, InjectionStep]:
         (fill,) = (step for step in steps.injections if step.position == position)

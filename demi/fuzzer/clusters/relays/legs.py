@@ -113,7 +113,7 @@ class Legs:
         self.present.sort(key=lambda one: one != server)
 
     def let_carrier_leave(self) -> None:
-        """Let a companion carry instead, so that the carrier is among those that go away next."""
+        """Make the next present server the carrier. The former one goes away when the leg ends."""
         self.present.append(self.present.pop(0))
 
     def can_restart(self, server: str) -> bool:
@@ -249,10 +249,13 @@ class Legs:
         A sync usually ends within its step, so no two requests would ever wait inside a server together.
         """
         run = self.run
-        slow = [one for one in self.present if self.course.declared.find(kinds.SLOW_DISK, one)]
-        if not slow or run.has_assumed_fault():  # A failure would then be only possible.
+        if run.has_assumed_fault():  # A failure would then be only possible.
             return
-        disks = ChainFaults(run, self.course.declared, loses_power=False)
+        declared = self.course.declared
+        slow = [server for server in self.present if declared.find(kinds.SLOW_DISK, server)]
+        if not slow:
+            return
+        disks = ChainFaults(run, declared, loses_power=False)
         yield from disks.begin([kinds.SLOW_DISK.at(server) for server in slow])
         for _ in range(QUEUED_WRITES):
             yield from self.caller.request(self.caller.server, WRITE)

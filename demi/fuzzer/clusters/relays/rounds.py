@@ -55,7 +55,7 @@ class Carrier(Enum):
     LEADER = auto()
     """The one that has served the latest write."""
     KILLED = auto()
-    """The one that has stayed away after its kill."""
+    """The one that a fault point has killed in an earlier leg, and that has been down since."""
 
 
 class Leg(NamedTuple):
