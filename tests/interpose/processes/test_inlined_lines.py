@@ -70,7 +70,7 @@ ONLY_LIBRARY_CALLS = """use std::io::Read;
 fn recover() -> usize {
     let mut bytes = Vec::new();
     std::io::stdin().take(64).read_to_end(&mut bytes).unwrap();
-    bytes.iter().filter(|byte| **byte > 9).count()
+    bytes.iter().copied().max().unwrap_or_default().into()
 }
 fn main() { std::process::exit(recover() as i32); }
 """
@@ -84,4 +84,6 @@ def test_a_line_that_only_calls_inlined_library_code_is_watched(tmp_path, monkey
     subprocess.run(["rustc", "-g", "-O", "store.rs"], check=True)
     path = str(tmp_path / "store")
     code = NativeCode(Module(range(1 << 40), 0, ElfFile(path), path, path))
-    assert ("store::recover", 5) in {(line.function, line.line) for line in code.lines.values()}
+    lines = {(line.function, line.line) for line in code.lines.values()}
+    assert ("store::recover", 5) in lines
+    assert {function for function, _ in lines} == {"store::recover", "store::main"}

@@ -87,7 +87,9 @@ class NativeCode(MachineCode):
         places = (outer.path, outer.line), *((call.path, call.line) for call in calls)
         functions = *(demangle(call.symbol) for call in calls), outer.function
         for (path, line), function in zip(places, functions, strict=True):
-            is_of_runtime = CRATE_SOURCE.search(path) and _RUNTIME.match(function)
+            # A compiler may put an own line among the instructions of an inlined standard function.
+            is_standard = function.startswith(("std::", "core::", "alloc::"))
+            is_of_runtime = is_standard or (CRATE_SOURCE.search(path) and _RUNTIME.match(function))
             if self.table.is_own(path) and not is_of_runtime:
                 yield CodePoint(path, line, function, self._landmarks.get(path))
 
