@@ -348,6 +348,7 @@ class DrawnRun:
     def list_claims(self):
         """Return the truth of each clause of a sentence, as a function of the groups of its pattern."""
         at = r"at (\d+)\.0 s"
+        stop = "a crash|a power loss|the end of its process"
         names = [one.name for one in self.nodes]
         reader = self.reader.name
         begun = self.find_turn("gets client") - 2
@@ -372,7 +373,7 @@ class DrawnRun:
                     self.did(turn, node, "acknowledges") and not self.has_heard(node, begun)
                 )
             ),
-            rf"(a crash|a power loss) {at} took the copy of (n\d)(, which it had not written)?": (
+            rf"({stop}) {at} took the copy of (n\d)(, which it had not written)?": (
                 lambda fault, turn, node, unwritten: (
                     self.did(turn, node, "stops")
                     and self.did(turn, node, "a power loss") == (fault == "a power loss")
