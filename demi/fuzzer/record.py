@@ -33,7 +33,7 @@ from demi.core.target import (
     OUTAGE_LIMIT,
 )
 from demi.core.world import Step, SupportsDerivedSettings, World, list_digests, supports
-from demi.faults.recognize import changes_disk
+from demi.faults.recognize import needs_syncs
 from demi.fuzzer.clusters.wrong_reads import is_named, with_violation, without_name
 from demi.fuzzer.hangs import needs_hang_limit
 from demi.fuzzer.instrumentation import drawn
@@ -110,7 +110,7 @@ def expect_replays(world: World, trace: Trace) -> None:
     """
     if supports(world, SupportsBranching):
         world.expect_power_loss(
-            any(changes_disk(entry.external()) for entry in trace if entry.is_external)
+            any(needs_syncs(entry.external()) for entry in trace if entry.is_external)
         )
         world.expect_repeats(trace.header.seed)
 
@@ -233,7 +233,8 @@ def record_schedule(
         return None
     schedule = replace(schedule, choices=tuple(map(_with_stored_cue, schedule.choices)))
     externals = (choice for choice in schedule.choices if isinstance(choice, External))
-    world.expect_power_loss(any(map(changes_disk, externals)))
+    # Otherwise the world would begin the run again at that fault, and the observer would lose its programs.
+    world.expect_power_loss(any(map(needs_syncs, externals)))
     world.expect_repeats(found.seed)
     world.shared_start = schedule.start
     starting = nullcontext() if is_minimized else starting_cold(subject.world)

@@ -9,6 +9,7 @@ from itertools import count
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import MagicMock
 
 import pytest
 
@@ -24,8 +25,9 @@ from demi.engine.loading.settings import NOWHERE, RANDOM, Settings
 from demi.engine.prepare import prepare_hunt
 from demi.engine.searching.hunt import run_hunt
 from demi.engine.searching.minimize import minimize_trace
+from demi.faults.clusters.points import IO_ERROR, FailingCall
 from demi.fuzzer.plan import make_plan
-from demi.fuzzer.record import record_run
+from demi.fuzzer.record import expect_replays, record_run
 from demi.fuzzer.run import one_run
 from demi.fuzzer.warm_up import SHARING_SEEDS, start_of
 from demi.interpose.framing.base import value_of
@@ -139,6 +141,18 @@ def test_an_unexpected_power_loss_keeps_what_was_synced() -> None:
         assert (unprepared.cold_starts, prepared.cold_starts) == (2, 1)
         unprepared.expect_power_loss(False)
         assert run(unprepared) == ["1", "one", "a"] and unprepared.cold_starts == 3
+
+
+def test_the_replay_of_a_failed_sync_starts_only_once() -> None:
+    """A second start in the middle of a watched replay would leave its breakpoints without a watcher."""
+    point = FailingCall("sync a", IO_ERROR).to_point().at("n1")
+    trace = MagicMock(header=SimpleNamespace(seed=1))
+    trace.__iter__.return_value = [SimpleNamespace(is_external=True, external=lambda: point)]
+    with closing(shell_world()) as world:
+        expect_replays(world, trace)
+        world.reset(1)
+        world.take(*world.offer([point]))
+        assert world.cold_starts == 1
 
 
 def test_runs_without_power_loss_copy_nothing() -> None:
