@@ -23,7 +23,7 @@ from demi.interpose.processes.kernel.process import Process, Thread, mapped
 from demi.interpose.processes.languages.coroutines import read_tasks
 from demi.interpose.processes.languages.heap import find_in_heap
 from demi.interpose.processes.languages.native_stack import Module
-from demi.interpose.processes.languages.python_stack import PythonInterpreter
+from demi.interpose.processes.languages.python_stack import Layout, PythonInterpreter
 from demi.interpose.processes.languages.stacks import is_standard_library, runtime_of
 from demi.interpose.processes.tracer.processor import instructions
 
@@ -95,11 +95,14 @@ class CodeReader(PythonInterpreter):
 
     def list_code(self) -> Iterator[CodeObject]:
         found = find_in_heap(self._process, self._code_type.to_bytes(8, "little"))
-        return filter(None, (self.read_code(address - _TYPE) for address in found))
+        layout = self._layout()  # Reading it takes twenty system calls.
+        return filter(None, (self._read_code(address - _TYPE, layout) for address in found))
 
     def read_code(self, address: int) -> CodeObject | None:
         """Return the living code object at an address, if it is part of the program itself."""
-        layout = self._layout()
+        return self._read_code(address, self._layout())
+
+    def _read_code(self, address: int, layout: Layout | None) -> CodeObject | None:
         with suppress(OSError, ValueError, OverflowError):  # Other objects refer to the type, too.
             is_alive = 0 < self._pointer(address) < _MAX_REFERENCES
             if not (layout and is_alive and self._pointer(address + _TYPE) == self._code_type):
