@@ -119,6 +119,17 @@ def test_the_finding_of_a_fault_point_has_the_kill_and_the_start_in_its_row():
     assert "stops" in [change.what for change in copies.rows["n1"]]
 
 
+def test_a_server_is_not_said_to_destroy_what_a_failed_sync_has_taken():
+    sync = "os.fsync(log.fileno())\n    logged.append"
+    ignored = "with suppress(OSError): os.fsync(log.fileno())\n    logged.append"
+    edit(NO_COMPACTION | {sync: ignored, "import os": "from contextlib import suppress\nimport os"})
+    edit({"file.read().split()": "file.read().replace('\\0', ' ').split()"})
+    Path("target.py").write_text(Path("target.py").read_text().partition("@target.scenario")[0])
+    (found,) = demi.explore(os.path.abspath("target.py"), minimize=False).violations
+    copies, *_ = copies_of(found.best.trace)
+    assert (copies.rule, copies.places[0].frames[0].function) == ("failed sync", "append")
+
+
 def test_the_correct_store_passes():
     assert not search({**FIXED, "crash": "power_loss"})
 

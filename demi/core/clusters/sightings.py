@@ -25,6 +25,7 @@ ANSWERS = "answers"
 CRASH = "a crash"
 EXIT = "the end of its process"
 POWER_LOSS = "a power loss"
+FAILED_SYNC = "a failed sync"
 ERASURE = "the loss of its disk"
 
 

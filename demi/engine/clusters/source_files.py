@@ -71,7 +71,10 @@ class SourceFiles:
         return self.lacks_function(name, line.function)
 
     def lacks_function(self, name: str, function: str) -> bool:
-        """Return whether a file cannot hold a function. In C and Rust, a macro may have made its name."""
+        """Return whether the name of a function is nowhere in a file of Go or Python.
+
+        Other files are not judged, since in C and Rust a macro may have made that name.
+        """
         words = _NAME_IN_FUNCTION.findall(function.partition("[")[0])
         if not (words and name.endswith((".go", ".py"))):
             return False

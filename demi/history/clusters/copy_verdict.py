@@ -14,6 +14,7 @@ from typing import NamedTuple
 from demi.core.clusters.sightings import (
     ACKNOWLEDGES,
     ANSWERS,
+    FAILED_SYNC,
     GETS,
     HEARS,
     READS,
@@ -73,7 +74,7 @@ class CopyJudge:
         is_minimized: bool,
         is_lasting: bool,
     ) -> None:
-        """A loss that `is_lasting` is no matter of one read."""
+        """`is_lasting` says that the value stayed missing, and was not merely missed by one stale read."""
         self._is_minimized = is_minimized
         self._is_lasting = is_lasting
         self._log = log
@@ -137,7 +138,7 @@ class CopyJudge:
         looks = [_look_at(f"{source.kind} it", source)]
         # A client names a value for the second time in order to remove it.
         receipts = self._list(node, GETS, until=source.at.order - 1)
-        requests = [one for one in receipts if one.other not in self._servers]
+        requests = [receipt for receipt in receipts if receipt.other not in self._servers]
         if source.kind == READS and requests[1:]:
             looks.append(_look_at("last gets it from a client", requests[-1]))
         return Verdict("unexpected", text, looks)
@@ -152,7 +153,8 @@ class CopyJudge:
         return _look_at("acknowledges it", ack)
 
     def _look_at_receipt(self, node: str) -> list[Look]:
-        return [_look_at("gets it", one) for one in self._list(node, GETS)[:1]]
+        receipts = self._list(node, GETS)
+        return [_look_at("gets it", receipts[0])] if receipts else []
 
     def _judge_unsynced_ack(self, ack: Sighting, until: float) -> Verdict | None:
         """A minority had synced it at the acknowledgement, and a fault took a copy that never was."""
@@ -296,8 +298,10 @@ class CopyJudge:
         if is_hidden or self._log.file_limit:
             return self._explain_restart(node, until)
         name = _join([os.path.basename(path) for path in writes[-1].files.written])
+        text = f"{loss.other} at {_time_of(loss)} took the copy of {node} in {name}"
+        if loss.other == FAILED_SYNC:
+            return Verdict("failed sync", text, [_look_at("gets the error", loss)])
         if loss.kind == STOPS:
-            text = f"{loss.other} at {_time_of(loss)} took the copy of {node} in {name}"
             if writes[-1].files.synced:
                 return Verdict("taken", text, [_look_at("writes it", _find_latest_copy(writes))])
             looks = [_look_at("writes the copy that was not synced", _find_latest_copy(writes))]

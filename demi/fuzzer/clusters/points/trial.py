@@ -28,9 +28,9 @@ from demi.core.world import Step, supports
 from demi.faults import kinds
 from demi.faults.arguments import action_of
 from demi.faults.clusters.point_remarks import DAMAGED_VALUE, REACHED, has_remark
-from demi.faults.clusters.points import FIRST_START, AtDiskCall, AtRequest
+from demi.faults.clusters.points import FIRST_START, IO_ERROR, AtDiskCall, AtRequest
 from demi.faults.kinds import FaultKind
-from demi.faults.recognize import is_repair
+from demi.faults.recognize import is_repair, needs_syncs
 from demi.fuzzer.clusters.conclusion import MAX_STEPS, conclude_run
 from demi.fuzzer.clusters.points.point_trial import PointTrial
 from demi.fuzzer.clusters.points.survey import BOOT, Injections, Survey, make_survey
@@ -83,6 +83,14 @@ class TrialTask(NamedTuple):
     control: Control | None = None
     lease_seconds: float = 0.0
 
+    @property
+    def needs_syncs(self) -> bool:
+        """Whether the run has a power loss or a failed sync, whose effect depends on what was synced."""
+        trial = self.trial
+        if trial is not None and (trial.loses_power or trial.point.effect == IO_ERROR):
+            return True
+        return any(needs_syncs(external) for _, external in self.injections)
+
 
 @dataclass(frozen=True, slots=True)
 class PointResult:
@@ -131,9 +139,7 @@ def perform(
 ) -> Survey | PointResult | DemiError | None:
     """Do a task in a worker. A survey's error is returned, since the worker may have other work."""
     if supports(subject.world, SupportsBranching):
-        subject.world.expect_power_loss(
-            isinstance(task, TrialTask) and bool(task.trial and task.trial.loses_power)
-        )
+        subject.world.expect_power_loss(isinstance(task, TrialTask) and task.needs_syncs)
     if isinstance(task, SurveyTask):
         try:
             return make_survey(subject, task.seed, task.max_calls)
@@ -162,6 +168,9 @@ def record_trial(
     recording = Recording(subject, locate)
     follows_copies = expected and list_followed_values(expected) and can_observe(subject)
     watchers = [RunObserver(subject.world, expected)] if expected and follows_copies else []
+    if watchers and supports(subject.world, SupportsBranching):
+        # A watched run must not begin again in its middle, as an unprepared one does at such a fault.
+        subject.world.expect_power_loss(task.needs_syncs)
     with starting_cold(subject.world):
         run = _TrialRun(subject, task._replace(seconds=inf))
         outcome = run.make(Observers(*watchers, recording))

@@ -107,6 +107,8 @@ class CopyWatcher:
         """For a thread in a call on a file: its kind of sighting, its description, and its buffer."""
         self._before_turn: tuple[bool, object, Any] = False, None, None
         self._turn_began: Moment | None = None
+        self._failed_syncs = 0
+        """How many the disk of the current server had when it was last searched."""
         code.listener = self
 
     def begin_turn(self, event: Event) -> None:
@@ -116,6 +118,7 @@ class CopyWatcher:
             return
         self._before_turn = _is_running(host), host.synced, host.on_call
         self._turn_began = self._now(host)
+        self._failed_syncs = _count_failed_syncs(host)
         if event[0] == Kind.DELIVER and host.up:
             self._note_message(event, host)
         if not self.logs:
@@ -249,6 +252,9 @@ class CopyWatcher:
         """Search the files of a server, and note a change with the call or the fault that has made it."""
         self._note_sends(host)
         found = self._read_files(host)
+        if kind == kinds.STORES and self._failed_syncs < _count_failed_syncs(host):
+            self._failed_syncs = _count_failed_syncs(host)
+            cause = kinds.FAILED_SYNC
         for log in self.logs:
             key = log.value, host.name
             if host.name not in self._readers:
@@ -322,6 +328,10 @@ class CopyWatcher:
 def _is_running(host: ProcessNode) -> bool:
     """After a fault point has killed a program, its machine stays up and starts it again."""
     return host.up and host.main is not None
+
+
+def _count_failed_syncs(host: ProcessNode) -> int:
+    return int(host.synced.failed_syncs) if host.synced else 0
 
 
 def _list_values(call: Call) -> list[int]:
