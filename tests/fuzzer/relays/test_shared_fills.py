@@ -1,5 +1,6 @@
 """The variations of one start share most of a long fill, and each meets the compaction by itself."""
 
+import sys
 from collections import Counter
 from dataclasses import replace
 
@@ -23,6 +24,14 @@ from tests.fuzzer.relays.test_relays import Store
 
 NO_ROLES = Roles("", Counter())
 SERVERS = "n1", "n2", "n3"
+
+
+@pytest.fixture(autouse=True)
+def own_operations(monkeypatch):
+    """These tests load their target in this process, and other projects have a module of the same name."""
+    monkeypatch.delitem(sys.modules, "operations", raising=False)
+    yield
+    sys.modules.pop("operations", None)
 
 
 def restart_after_fill(writes, requested, *, is_stopped=True, leader="n1"):
