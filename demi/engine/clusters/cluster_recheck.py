@@ -427,7 +427,7 @@ class _Check:
             self._search_on_after_new_numbers(search)
 
     def _search_on_after_new_numbers(self, search: _Series) -> None:
-        """Another limit or timeout leaves the faulty logic as it is, but the steps may no longer reach it."""
+        """Make more new runs if the edit brings a large number, since a new timeout can merely hide a bug."""
         from demi.engine.clusters.ran_lines import has_new_large_number  # It needs Linux.
 
         further = NEW_NUMBER_RUNS - search.wanted

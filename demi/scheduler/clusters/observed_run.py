@@ -38,7 +38,7 @@ MAX_VALUES = 4
 MAX_FRAMES = 4
 MAX_FUNCTIONS = 12
 _CLOSURE_OR_INSTANCE = re.compile(r"(\.func\d|\.gowrap\d|::\{closure|\[).*")
-"""Such a part of a name is left out, since its lines belong to the function that the source shows."""
+"""The suffix of a closure or a generic instance, whose lines count for the function that declares it."""
 
 
 def list_followed_values(violation: Violation | None) -> list[int]:

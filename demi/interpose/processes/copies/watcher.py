@@ -108,7 +108,7 @@ class CopyWatcher:
         self._before_turn: tuple[bool, object, Any] = False, None, None
         self._turn_began: Moment | None = None
         self._failed_syncs = 0
-        """How many the disk of the current server had when it was last searched."""
+        """The number of syncs that had failed on the current server when its files were last searched."""
         code.listener = self
 
     def begin_turn(self, event: Event) -> None:
@@ -326,7 +326,7 @@ class CopyWatcher:
 
 
 def _is_running(host: ProcessNode) -> bool:
-    """After a fault point has killed a program, its machine stays up and starts it again."""
+    """Return whether a server has a program. Its machine stays up when a fault point kills that program."""
     return host.up and host.main is not None
 
 
